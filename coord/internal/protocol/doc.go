@@ -1,7 +1,7 @@
-// Package protocol decides what an operation on one key does next. The state machines Write, Read and Update do
-// no I/O and start no goroutines: a driver passes in responses and the time, and dispatches the Effects that come
-// out. Package kv drives the machines over real replicas, and the simulator drives them from a seed. A machine is
-// not safe for concurrent use.
+// Package protocol decides what an operation on replicas does next. The state machines Write, Read and Update work on
+// one key, and MultiKey on several. They do no I/O and start no goroutines: a driver passes in responses and the time,
+// and dispatches the Effects that come out. Package kv drives the machines over real replicas, and the simulator drives
+// them from a seed. A machine is not safe for concurrent use.
 //
 // # Reads and writes
 //
@@ -62,6 +62,33 @@
 // A version may carry the lock of a transaction (package txn). Only an Update sets or removes a lock, by proposing
 // the version that it has found with another lock. Other updates of a locked key are blocked, after their earlier
 // attempts are settled. Copies of a version keep the lock, and plain writes replace it.
+//
+// # Several keys
+//
+// A MultiKey commits a transaction whose keys have the same replicas in one round of Paxos, with one ballot for all
+// keys. A replica stores all of the round's versions or none. That alone would not make the transaction atomic:
+//
+//	A      B      C
+//	x2 y2  x1 y1  x1 y1   the proposal has reached only A, and its coordinator dies
+//	x2 y2  x3 y1  x3 y1   an update of x asks B and C, and so overrules the transaction on x
+//	                      a read of y asks A and B, and cannot tell whether C has accepted y2
+//
+// So whoever overrules a transaction on one key must do so on all of them. The round's promise therefore names all
+// keys, also those that are only read, survives a restart, and turns away every other writer until it is released
+// (see acceptor.MultiKeyPromises). Call a round open from its last promise until it has a majority of accepts, has
+// been released without a proposal, or has been decided by a recovery.
+//
+//  1. While a round is open, a majority has a promise on all of its keys. Every quorum includes one of those replicas,
+//     so nothing else commits on the keys. The transaction builds only on versions that this whole majority holds.
+//  2. A majority holds one of the round's versions only if a majority has accepted all of them. A replica that holds
+//     an undecided version reports a promise with it, and a Read never copies such a version.
+//  3. A recovery takes over a promise only with all of its keys, and so finds all of the transaction or nothing.
+//
+// So the transaction takes place on all keys at once, at its commit. To all other operations, its versions are those
+// of conditional writes. A round never builds on a locked version, and a lock never passes a promise.
+//
+// By point 1, replicas without promises that include a member of every quorum prove that no round is open. A migration
+// and a backup begin only with that proof.
 //
 // # Topology changes
 //

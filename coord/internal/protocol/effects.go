@@ -61,10 +61,14 @@ type Effects struct {
 	n       int // n is the number of sends.
 	Store   StoreStep
 	Respond bool // Respond is set if the operation's result is now known.
+	// Prepared is set if a MultiKey now waits for its caller to commit or release.
+	Prepared bool
 
-	// missed are the replicas that lack fx.version and need a hint. committed is set if a quorum has that version.
+	// missed are the replicas that lack fx.version, or else the versions of fx.keys, and need hints. committed is set
+	// if a quorum has what they lack.
 	missed    Set
 	version   *coord.Version
+	keys      []coord.RoundKey
 	committed bool
 
 	hold    time.Duration // hold is how long a replica that promises the Paxos ballot being sent rejects other ballots.
@@ -84,6 +88,9 @@ func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) 
 	call.Key = plan.key
 	call.Token = plan.token
 	call.Epoch = plan.Epoch
+	if multi, ok := m.(*MultiKey); ok {
+		return multi.fillCall(call, s)
+	}
 
 	mutates = s.kind == coord.CallApply || s.kind == coord.CallPrepare || s.kind == coord.CallRelease
 	if !mutates {
@@ -107,13 +114,23 @@ func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) 
 // The caller sets Hint.Since. Hints must be called before the state machine's next event.
 func (fx *Effects) Hints(plan *ReplicaPlan) iter.Seq2[int, coord.Hint] {
 	return func(yield func(int, coord.Hint) bool) {
+		if fx.missed == 0 {
+			return
+		}
+		keys := fx.keys
+		if keys == nil {
+			keys = []coord.RoundKey{{Token: plan.token, Key: plan.key, Version: *fx.version}}
+		}
+
 		for left := fx.missed; left != 0; left = left.without(left.first()) {
-			hint := coord.Hint{
-				Node: plan.Targets[left.first()].Node, Keyspace: plan.keyspace, Key: plan.key, Token: plan.token,
-				Version: *fx.version, Committed: fx.committed,
-			}
-			if !yield(left.first(), hint) {
-				return
+			for _, k := range keys {
+				hint := coord.Hint{
+					Node: plan.Targets[left.first()].Node, Keyspace: plan.keyspace, Key: k.Key, Token: k.Token,
+					Version: k.Version, Committed: fx.committed,
+				}
+				if k.Version.Exists() && !yield(left.first(), hint) {
+					return
+				}
 			}
 		}
 	}
@@ -124,8 +141,10 @@ func (fx *Effects) Reset() {
 	fx.n = 0
 	fx.Store = NoStep
 	fx.Respond = false
+	fx.Prepared = false
 	fx.missed = 0
 	fx.version = nil
+	fx.keys = nil
 	fx.hold = 0
 	fx.repeats = false
 }

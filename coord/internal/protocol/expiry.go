@@ -1,5 +1,7 @@
 package protocol
 
+import "github.com/pairdb/coordinator/coord"
+
 // mayBeExtended reports whether the read has found an expired value whose lifetime an unfinished Paxos update may have
 // extended. See "Expiry" in the package comment.
 func (r *Read) mayBeExtended() bool {
@@ -30,4 +32,12 @@ func (p *proposer) mayBeExtended() bool {
 	// If the value has expired during the round, even an update that began after the promises may have found it live.
 	expiredDuringRound := !found.Expired(p.round.began)
 	return updateUnderWay || expiredDuringRound
+}
+
+// mayBeExtended reports whether a transaction has found an expired value whose lifetime an unfinished update may have
+// extended. The reasons are those of a proposer.
+func (m *MultiKey) mayBeExtended(found *coord.KeyReport) bool {
+	updateUnderWay := found.Undecided > found.Held.Timestamp
+	expiredDuringRound := !found.Held.Expired(m.round.began)
+	return found.Held.Expired(m.now) && (updateUnderWay || expiredDuringRound)
 }

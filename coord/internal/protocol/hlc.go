@@ -93,6 +93,33 @@ func (h *HLC) issue(
 	}, intent
 }
 
+// issueForKeys returns the ballot of a multi-key round, above the timestamp seen, and the intent as issue does.
+func (h *HLC) issueForKeys(tenant string, keys []coord.RoundKey, seen int64) (coord.Ballot, coord.Intent) {
+	wall := h.wall().UnixNano()
+	if !h.farAhead(seen, wall) {
+		shard := &h.shards[keys[0].Token%hlcShards] // The lock of any shard keeps Reincarnate out.
+		shard.mu.Lock()
+		defer shard.mu.Unlock()
+		return coord.Ballot{Timestamp: h.tick(wall, seen), Writer: h.writer}, coord.IntentWrite
+	}
+
+	// Timestamps far ahead of the clock are unique only for one key, so every key must issue the same one.
+	for {
+		first, intent := h.issue(keys[0].Token, tenant, keys[0].Key, seen, nil, false)
+		seen = first.Timestamp
+		same := true
+		for _, k := range keys[1:] {
+			other, _ := h.issue(k.Token, tenant, k.Key, first.Timestamp-1, nil, false)
+			seen = max(seen, other.Timestamp)
+			same = same && other.Ballot() == first.Ballot()
+		}
+		// If the clock has caught up meanwhile, the first timestamp is an ordinary one, and unique for all keys.
+		if same || !h.farAhead(first.Timestamp-1, h.wall().UnixNano()) {
+			return first.Ballot(), intent
+		}
+	}
+}
+
 // nextTimestamp returns a timestamp for a key of the locked shard, above the highest that was seen on replicas and
 // the last that was issued for the key. The intent is that of issue.
 func (h *HLC) nextTimestamp(shard *hlcShard, seen, lastIssued int64) (int64, coord.Intent) {

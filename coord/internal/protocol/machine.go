@@ -10,7 +10,7 @@ import (
 // Machine is the state machine of an operation. Its caller, the driver, passes in events and does the I/O in Effects.
 //
 // A driver reuses the memory of machines, so a machine is constructed in place: the driver assigns NewReplicaPlan to
-// the plan of a zero Write, Read or Update, calls Place, and then calls the machine's Prepare with the deadline at
+// the plan of a zero machine, calls Place, and then calls the machine's Prepare with the deadline at
 // which the operation fails. Once the machine has responded, the machine's method Response returns the result.
 type Machine interface {
 	// Plan returns the operation's key and the key's replicas, which the caller fills in.
@@ -61,7 +61,10 @@ type Response struct {
 	LowWaterMark int64
 	Undecided    int64
 	Priority     coord.Priority // Priority is the claim on the key of the oldest request that waits for the key.
+	Promise      coord.PromiseState
+	Reports      []coord.KeyReport
 	Err          error
+	Key          string       // Key is the key of the call.
 	Sent         coord.Ballot // Sent is the ballot of the version that the call carried.
 }
 
@@ -74,7 +77,10 @@ func ResponseTo(call *coord.Call) Response {
 		LowWaterMark: call.LowWaterMark,
 		Undecided:    call.Undecided,
 		Priority:     call.OldestPriority,
+		Promise:      call.Promise,
+		Reports:      call.Reports,
 		Err:          call.Err,
+		Key:          call.Key,
 		Sent:         call.Version.Ballot(),
 	}
 }
@@ -85,6 +91,26 @@ func NewerEpoch(err error) uint64 {
 		return stale.Epoch
 	}
 	return 0
+}
+
+// OverduePromise returns the key on which a finished call has met a multi-key promise that needs a recovery, if any.
+func OverduePromise(call *coord.Call) (key coord.RoundKey, ok bool) {
+	key = coord.RoundKey{Token: call.Token, Key: call.Key}
+	if call.Err == nil {
+		return key, call.Promise == coord.PromiseOverdue
+	}
+
+	refusal, ok := errors.AsType[*coord.PreemptedError](call.Err)
+	switch {
+	case !ok || !refusal.Overdue:
+		return key, false
+	case call.Round == nil:
+		return key, true
+	case call.Round.Recovers || refusal.KeyIndex < 0 || refusal.KeyIndex >= len(call.Round.Keys):
+		return key, false // A recovery deals with such a promise itself.
+	}
+	named := &call.Round.Keys[refusal.KeyIndex]
+	return coord.RoundKey{Token: named.Token, Key: named.Key}, true
 }
 
 // Environment is what the operations of one coordinator share. An Environment is safe for concurrent use.

@@ -161,10 +161,14 @@ const (
 func (p *proposer) begin(now Instant, fx *Effects) {
 	p.applied = noAttempt
 
-	// The round-trip estimate is capped, or slow replicas would leave no time for several Paxos rounds.
-	p.roundTrip = max(min(p.roundTrip, time.Duration(p.deadline-now)/minRounds), time.Millisecond)
+	p.roundTrip = expectedRoundTrip(p.roundTrip, now, p.deadline)
 	p.timeout = firstTimeoutTrips * p.roundTrip
 	p.beginRound(now, fx)
+}
+
+// expectedRoundTrip caps an estimate of the round trip, or slow replicas would leave no time for several Paxos rounds.
+func expectedRoundTrip(estimate time.Duration, now, deadline Instant) time.Duration {
+	return max(min(estimate, time.Duration(deadline-now)/minRounds), time.Millisecond)
 }
 
 // reply processes replica i's response to a call of a Paxos round.

@@ -44,14 +44,16 @@ func (p *proposer) beginRound(now Instant, fx *Effects) {
 	p.prepare(now, fx)
 }
 
-// fenced reports whether a request must not use the ballot for its stamped key. Above the fence, replicas may have
-// dropped the key. Far below, the stamp is from the future, and its key would stay for long.
+// fenced reports whether a request must not use the ballot for its stamped key.
 func (p *proposer) fenced() bool {
-	var fence int64
-	if u, ok := p.chooser.(*Update); ok {
-		fence = u.requests[0].Request.Fence
-	}
-	left := time.Duration(fence - p.ballot.Timestamp)
+	u, ok := p.chooser.(*Update)
+	return ok && outsideFence(u.requests[0].Request.Fence, p.ballot.Timestamp)
+}
+
+// outsideFence reports whether a stamped key that ends at fence must not get a ballot. Above the fence, replicas may
+// have dropped the key. Far below, the stamp is from the future, and its key would stay for long. 0 is no fence.
+func outsideFence(fence, ballot int64) bool {
+	left := time.Duration(fence - ballot)
 	return fence != 0 && (left < 0 || left > 2*coord.StampLife)
 }
 

@@ -13,7 +13,7 @@ func (p *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
 		p.above = max(p.above, above)
 		// A busy replica rejects even a ballot that is high enough, so a greater lead would not help there.
 		if !busy {
-			p.lead = min(max(2*p.lead, firstLead), maxLead)
+			p.lead = nextLead(p.lead)
 		}
 		p.backOff(now, fx)
 		return
@@ -39,13 +39,20 @@ func (p *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
 func (p *proposer) backOff(now Instant, fx *Effects) {
 	p.release(fx)
 	p.lostRounds++
-
-	// The jitter is a multiplicative hash of the ballot, so that the state machine stays deterministic.
-	jitter := (uint64(p.ballot.Timestamp) * 0x9e3779b97f4a7c15) >> 24
-	exponential := p.roundTrip << min(p.lostRounds, maxBackoff)
-	limit := max(maxPause, holdTrips*p.roundTrip)
-	p.pauseUntil(now.Add(time.Duration(jitter) % min(exponential, limit)))
+	p.pauseUntil(now.Add(backoffPause(p.ballot.Timestamp, p.roundTrip, p.lostRounds)))
 }
+
+// backoffPause returns the pause after a round that was lost with a ballot.
+func backoffPause(ballot int64, roundTrip time.Duration, lostRounds int) time.Duration {
+	// The jitter is a multiplicative hash of the ballot, so that the state machine stays deterministic.
+	jitter := (uint64(ballot) * 0x9e3779b97f4a7c15) >> 24
+	exponential := roundTrip << min(lostRounds, maxBackoff)
+	limit := max(maxPause, holdTrips*roundTrip)
+	return time.Duration(jitter) % min(exponential, limit)
+}
+
+// nextLead returns the lead of a ballot after one with the given lead was too low (see firstLead).
+func nextLead(lead time.Duration) time.Duration { return min(max(2*lead, firstLead), maxLead) }
 
 // pauseUntil leaves the current Paxos round, and schedules the next.
 func (p *proposer) pauseUntil(next Instant) {

@@ -58,6 +58,7 @@ type readPass struct {
 	heads          [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
 	best           coord.Version          // best is the highest version found.
 	hasValue       bool                   // hasValue is set if best includes its value, or has none to fetch.
+	promised       bool                   // promised is set if best may belong to an undecided multi-key round.
 	sawHigherLate  bool                   // sawHigherLate is set if a version above best came too late to be returned.
 	undecided      int64                  // undecided is the highest timestamp promised to an unfinished change.
 	oldestPriority coord.Priority         // oldestPriority is the oldest waiting request's claim on the key.
@@ -251,7 +252,7 @@ func (r *Read) Reply(phase Phase, i int, resp Response, now Instant, fx *Effects
 			r.askReply(i, &resp, now, fx)
 		}
 	case phaseFetch:
-		r.fetchReply(i, resp.Held, resp.Err, now, fx)
+		r.fetchReply(i, &resp, now, fx)
 	case PhaseRepair:
 		r.repairReply(i, resp.Err, now, fx)
 	}
@@ -277,13 +278,13 @@ func (r *Read) askReply(i int, resp *Response, now Instant, fx *Effects) {
 
 	switch r.stage {
 	case readAsking:
-		r.observe(i, held)
+		r.observe(i, resp)
 		r.settleIfReady(now, fx)
 
 	case readFetching:
 		// A late reply with the value of the highest version found, or of a higher one, ends the wait for that value.
 		if r.askedForValue.has(i) && held.Compare(&r.best.Head) >= 0 {
-			r.observe(i, held)
+			r.observe(i, resp)
 			r.settle(now, fx)
 			return
 		}
@@ -300,24 +301,28 @@ func (r *Read) askReply(i int, resp *Response, now Instant, fx *Effects) {
 		}
 
 	case readResponded:
-		r.observe(i, held)
+		r.observe(i, resp)
 		r.repairInBackground(fx)
 	}
 }
 
 // observe records a version that replica i holds. The version includes the value if the replica was asked for it.
-func (r *Read) observe(i int, held *coord.Version) {
+func (r *Read) observe(i int, resp *Response) {
+	held := resp.Held
 	r.conflict.note(&r.best.Head, &held.Head)
 
 	hasValue := r.askedForValue.has(i) || held.Tombstone || held.Stripped
+	promised := resp.Promise != coord.NoPromise
 	order := held.Compare(&r.best.Head)
 	switch {
 	case order > 0:
 		r.best = *held
 		r.hasValue = hasValue
+		r.promised = promised
 		// The votes so far were for a lower version, and must not count towards committing this one.
 		r.votedLower = r.repairs.asked | r.repairs.tally.yes
 	case order == 0:
+		r.promised = r.promised || promised
 		// A stripped copy shows that the value has expired, and so takes precedence over a copy that has the bytes.
 		if held.Stripped || (hasValue && !r.hasValue) {
 			r.best.TakeValue(held)
@@ -394,6 +399,11 @@ func (r *Read) settle(now Instant, fx *Effects) {
 			r.askRest(fx)
 		}
 
+	case r.level != coord.One && r.mayBePartOfRound():
+		// A write-back could commit one key of a transaction without the others. The round is usually over a moment
+		// later. Otherwise its promises hold up the read's Paxos rounds until a recovery has decided.
+		r.contend(0, now, fx)
+
 	case r.supersedes(&r.best.Head):
 		// The replicas hold an older change than the imported one, but under a higher ballot. A write-back would lose.
 		r.beginPaxos(0, now, fx)
@@ -426,6 +436,10 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.writeBack(now, fx)
 	}
 }
+
+// mayBePartOfRound reports whether the highest version found may belong to a multi-key round that is not decided.
+// Nobody may copy such a version.
+func (r *Read) mayBePartOfRound() bool { return r.promised && !r.committed() }
 
 // enter moves the read's state machine to a stage, and resets the timers for hedges and waits.
 func (r *Read) enter(stage readStage, now Instant) {
@@ -463,7 +477,8 @@ func (r *Read) fetchFrom(i int, fx *Effects) {
 }
 
 // fetchReply processes replica i's response to a fetch. The replica may have received a higher version meanwhile.
-func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx *Effects) {
+func (r *Read) fetchReply(i int, resp *Response, now Instant, fx *Effects) {
+	held, err := resp.Held, resp.Err
 	if err == nil && held.Compare(&r.best.Head) < 0 {
 		err = fmt.Errorf("%w: it responded with an older version than before", coord.ErrReplicaUnavailable)
 	}
@@ -477,11 +492,11 @@ func (r *Read) fetchReply(i int, held *coord.Version, err error, now Instant, fx
 
 	switch r.stage {
 	case readFetching:
-		r.observe(i, held)
+		r.observe(i, resp)
 		r.settle(now, fx)
 	case readResponded:
 		// Only the repair in the background still needs the value.
-		r.observe(i, held)
+		r.observe(i, resp)
 		r.repairStale(fx)
 	}
 }

@@ -18,6 +18,9 @@ func (r *Read) writeBack(now Instant, fx *Effects) {
 
 // repairStale sends the highest version found to each stale replica that has neither had a repair nor failed.
 func (r *Read) repairStale(fx *Effects) {
+	if r.mayBePartOfRound() {
+		return // After the response, the read may have found such a version. The round's hints repair the replicas.
+	}
 	unrepaired := r.stale() &^ r.repairs.asked &^ r.repairs.tally.no
 	for i := range unrepaired.all() {
 		r.repair(i, fx)
@@ -157,7 +160,8 @@ func (r *Read) beginPaxos(above int64, now Instant, fx *Effects) {
 		read:        precedingRead{restores: r.restores(), repeats: !r.restores(), wall: r.wall},
 		above:       max(above, r.best.Timestamp),
 	}
-	if r.hasValue { // A version cannot be proposed without its value.
+	// A version cannot be proposed without its value, or without the other versions of its multi-key round.
+	if r.hasValue && !r.mayBePartOfRound() {
 		r.proposer.read.found = r.best
 	}
 

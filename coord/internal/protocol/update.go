@@ -174,19 +174,21 @@ type batch struct {
 // stateOf returns the version found as the first function sees it. A value that is expired at the time wall is absent.
 func (u *Update) stateOf(found *coord.Version, wall time.Time) coord.State {
 	round := &u.proposer.round
-	state := coord.State{
-		Exists:   found.Live(wall),
-		Change:   found.Change(),
-		Age:      round.age,
-		Lock:     found.Lock,
-		Priority: round.oldestPriority,
+	state := visibleState(found, wall)
+	state.Age = round.age
+	state.Priority = round.oldestPriority
+	if state.Exists && round.hasValue {
+		state.Value = notNil(found.Value)
 	}
+	return state
+}
+
+// visibleState returns what the head of a version says of its key at the time wall.
+func visibleState(found *coord.Version, wall time.Time) coord.State {
+	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Lock: found.Lock}
 	if state.Exists {
 		state.Type = found.Type
 		state.Expires = found.Expires
-		if round.hasValue {
-			state.Value = notNil(found.Value)
-		}
 	}
 	return state
 }
