@@ -1,6 +1,6 @@
 // Package kv runs the state machines of package protocol over real replicas and the idempotency store. The package
-// serves the reads, writes, updates and listings of clients, and reads keys for repair, rebalancing, backups and
-// watches.
+// serves the reads, writes, updates and listings of clients and the multi-key rounds of transactions, and reads keys
+// for repair, rebalancing, backups and watches.
 //
 // The invariants:
 //
@@ -12,8 +12,9 @@
 //     that ring, and restarts the phase.
 //   - One coordinator has one proposal in flight for each key. Updates that arrive meanwhile share the next proposal.
 //
-// The only background work, Executor.Run, fetches newer rings. An Executor keeps no totals and so has no Stats:
-// coord.Events reports what happens, and package cluster counts the operations in flight.
+// Executor.Run fetches newer rings in the background. An operation that meets an overdue multi-key promise starts its
+// recovery there too. An Executor counts only recoveries: coord.Events reports what else happens, and package cluster
+// counts the operations in flight.
 //
 // The command "make test PART=kv" tests this package.
 package kv

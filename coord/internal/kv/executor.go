@@ -46,7 +46,9 @@ type Executor struct {
 	rings   ringWaits    // rings holds the operations that wait for a newer ring.
 	pool    sync.Pool    // pool holds *operation values.
 	futures sync.Pool    // futures holds *future values.
-	workers workers.Pool // workers run the calls on idempotency stores that may block.
+	workers workers.Pool // workers run recoveries, and the calls on idempotency stores that may block.
+
+	recoveries recoveries
 
 	// charge bills a tenant for bytes, and is nil before ChargeTo.
 	charge atomic.Pointer[func(tenant string, bytes int)]
@@ -65,5 +67,7 @@ func New(c *cluster.Cluster, hints *handoff.Handoff, options Options) *Executor 
 		rings:   ringWaits{wake: make(chan struct{}, 1), checkWanted: make(chan struct{}, 1)},
 		pool:    sync.Pool{New: func() any { return new(operation) }},
 		futures: sync.Pool{New: newFuture},
+
+		recoveries: recoveries{running: map[coord.Position]bool{}},
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// operation runs one write, read or update over real replicas and stores. The operation passes one event at a time to
+// operation runs one state machine over real replicas and stores. The operation passes one event at a time to
 // the state machine while holding mu, and then does the I/O that the machine asks for without mu. Calls on replicas
 // need no goroutine: the goroutine that finishes a call continues the operation.
 //
@@ -28,6 +28,10 @@ type operation struct {
 	write  protocol.Write
 	read   protocol.Read
 	update *protocol.Update // update is allocated when this pooled operation first runs a conditional update.
+	// multiKey and advanced are allocated likewise. advanced is signalled when multiKey needs its caller.
+	multiKey *protocol.MultiKey
+	advanced chan struct{}
+
 	fx     protocol.Effects // fx holds the I/O that the state machine asks for after the current event.
 	route  route
 	timer  *time.Timer      // timer calls operation.wake for timeouts and hedges, and is nil before the first use.
@@ -37,7 +41,7 @@ type operation struct {
 // operationState is the state of one use of an operation, from acquire to recycle. It is zero in the pool.
 type operationState struct {
 	kind    operationKind
-	machine machine // machine is the state machine in use: o.write, o.read or o.update.
+	machine machine // machine is the state machine in use: o.write, o.read, o.update or o.multiKey.
 	refs    int     // refs counts the operation's users: the caller, unfinished calls, and a wait for a newer ring.
 	fault   error   // fault is the panic that has ended the state machine, or nil (see step).
 
@@ -82,6 +86,7 @@ const (
 	opWrite operationKind = iota + 1
 	opRead
 	opUpdate
+	opMultiKey
 )
 
 // replicaCall is a call to a replica, with the data needed to process the response.
@@ -117,6 +122,12 @@ func (x *Executor) acquire(kind operationKind, timeout time.Duration) *operation
 		}
 		o.machine = o.update
 		o.dependsOnTime = true // An update's function receives the time.
+	case opMultiKey:
+		if o.multiKey == nil {
+			o.multiKey = new(protocol.MultiKey)
+			o.advanced = make(chan struct{}, 1)
+		}
+		o.machine = o.multiKey
 	}
 
 	o.started = x.cluster.Clock.Now()
@@ -156,10 +167,10 @@ func (out *replicaCall) Done(*coord.Call) {
 // noteLatency reports a finished call to the statistics by which replicas are ranked, and to coord.Events.
 func (out *replicaCall) noteLatency(now protocol.Instant) {
 	took := time.Duration(now - out.sentAt)
-	isApply := out.Kind == coord.CallApply
+	isApply := out.Kind == coord.CallApply || out.Kind == coord.CallAcceptKeys
 
 	// The samples decide when a read is hedged. That threshold would drift if hedged calls fed back into it.
-	isSample := !isApply && !out.send.Hedge
+	isSample := !isApply && !out.send.Hedge && out.Kind != coord.CallReleaseKeys
 	out.peer.Responded(now, took, isSample, out.Err)
 	out.peer.Commits.End(now, &out.Call)
 	if isApply && out.Err == nil && took < protocol.RequestStragglerWait {
@@ -191,6 +202,9 @@ func (out *replicaCall) reply(now protocol.Instant) {
 	}
 	if call.Err == nil {
 		o.chargeFetch(&call.Held)
+	}
+	if call.Err != nil || call.Promise == coord.PromiseOverdue {
+		o.recoverIfOverdue(call)
 	}
 
 	newer := protocol.NewerEpoch(call.Err)
@@ -294,6 +308,7 @@ func (o *operation) dispatch() {
 		callerWaits = o.waiter != nil || o.kind == opUpdate
 	}
 	o.setTimer()
+	wakesCaller := o.kind == opMultiKey && (fx.Prepared || fx.Respond)
 
 	// The operation may be recycled once mu is released and no reference is left. The code after the unlock uses only
 	// the calls and the waiter, each of which holds a reference.
@@ -313,6 +328,9 @@ func (o *operation) dispatch() {
 	}
 	if callerWaits {
 		o.callBack()
+	}
+	if wakesCaller {
+		o.signalAdvance() // Only now, so that the caller's next round follows this one's releases.
 	}
 }
 
@@ -414,6 +432,8 @@ func (o *operation) recycle() {
 	case opUpdate:
 		*o.update = protocol.Update{}
 		o.costly.Store(false)
+	case opMultiKey:
+		*o.multiKey = protocol.MultiKey{}
 	}
 	o.operationState = operationState{}
 	o.mu.Unlock()

@@ -14,6 +14,7 @@ type route struct {
 	token    ring.Token
 	level    coord.Level
 	restarts uint32 // restarts counts the operation's restarts with a newer ring.
+	placer   cluster.RoundPlacer
 
 	peers      []*cluster.Peer // peers[i] is the node of ReplicaPlan.Targets[i].
 	peersBuf   [protocol.MaxTargets]*cluster.Peer
@@ -25,6 +26,8 @@ type route struct {
 
 // place chooses the key's rf replicas from v, orders them by preference, and stores the result in plan.
 func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind operationKind, now protocol.Instant) {
+	r.placer = cluster.RoundPlacer{View: v, Token: r.token, ReplicationFactor: rf}
+
 	var down [protocol.MaxTargets]error
 	var p cluster.Placement
 	v.Place(&p, r.keyspace, r.token, rf)
@@ -73,6 +76,7 @@ func (r *route) reset() {
 	clear(r.targetsBuf[:])
 	r.keyspace = ""
 	r.restarts = 0
+	r.placer = cluster.RoundPlacer{}
 	r.peers = nil
 	r.calls = r.calls[:0]
 }

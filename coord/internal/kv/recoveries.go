@@ -1,0 +1,110 @@
+package kv
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
+)
+
+// maxRecoveries limits the recoveries that requests have started, and that run at once.
+const maxRecoveries = 128
+
+// recoveries tracks the recoveries of multi-key promises.
+type recoveries struct {
+	succeeded, failed atomic.Uint64
+
+	mu      sync.Mutex
+	running map[coord.Position]bool // running has the keys for which requests have started a recovery.
+}
+
+func (r *recoveries) count(err error) {
+	if err == nil {
+		r.succeeded.Add(1)
+	} else {
+		r.failed.Add(1)
+	}
+}
+
+// begin reports whether a recovery of a key may start. The caller must then call end.
+func (r *recoveries) begin(key coord.Position) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.running[key] || len(r.running) >= maxRecoveries {
+		return false
+	}
+	r.running[key] = true
+	return true
+}
+
+func (r *recoveries) end(key coord.Position) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.running, key)
+}
+
+// Recoveries returns how many recoveries of multi-key promises have succeeded and failed since the start.
+func (x *Executor) Recoveries() (succeeded, failed uint64) {
+	return x.recoveries.succeeded.Load(), x.recoveries.failed.Load()
+}
+
+// Recover decides the multi-key rounds that have promises on some keys of a tenant, and ends those promises. The keys
+// are sorted and distinct, and there is at least one. Recover takes at most the write timeout, and fails during a
+// migration. If ctx ends, the recovery stops and leaves its promises to the next one. The tenant pays nothing.
+func (x *Executor) Recover(ctx context.Context, v *cluster.View, t *coord.Tenant, keys []coord.RoundKey) error {
+	if err := x.begin(ctx); err != nil {
+		return err
+	}
+	o := x.openAt(opMultiKey, v, t, keys[0].Key, keys[0].Token, coord.Quorum, time.Time{})
+	o.multiKey.PrepareRecovery(x.env, o.deadline, &o.route.placer, keys)
+	defer o.leaveRound()
+	o.start()
+
+	o.mu.Lock()
+	for !o.responded() {
+		o.mu.Unlock()
+		select {
+		case <-o.advanced:
+			o.mu.Lock()
+		case <-ctx.Done():
+			o.mu.Lock()
+			o.step(func() { o.multiKey.Cancel(cluster.AbandonError(ctx), &o.fx) })
+		}
+	}
+
+	defer o.mu.Unlock()
+	_, err := o.roundResponse()
+	return err
+}
+
+// recoverIfOverdue starts a recovery in the background if a finished call has met an overdue promise. The operation
+// itself goes on: it may have a quorum without that replica, and otherwise tries again. The caller holds mu.
+func (o *operation) recoverIfOverdue(call *coord.Call) {
+	key, overdue := protocol.OverduePromise(call)
+	if !overdue {
+		return
+	}
+
+	// The recovery outlives the request, whose strings may be part of a larger buffer.
+	x := o.x
+	key.Key = strings.Clone(key.Key)
+	at := coord.Position{Token: key.Token, Keyspace: o.route.keyspace, Key: key.Key}
+	if !x.recoveries.begin(at) {
+		return // The next call that meets the promise tries again.
+	}
+
+	x.workers.Go(func() {
+		defer panics.Handle(x.cluster.ReportPanic)
+		defer x.recoveries.end(at)
+		v, t, ok := x.cluster.Tenants.Ready(context.Background(), coord.TenantOfKeyspace(at.Keyspace))
+		if ok && t.Keyspace == at.Keyspace && v.Migration == nil {
+			_ = x.Recover(context.Background(), v, t, []coord.RoundKey{key}) // Recoveries counts a failure.
+		}
+	})
+}

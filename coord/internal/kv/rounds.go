@@ -1,0 +1,126 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+// RunRound runs a transaction as one multi-key round (see protocol.MultiKey), and waits for its result. names are
+// sorted and distinct. The ballot exceeds the timestamp above. ctx supplies only the guard.
+//
+// Once the keys are promised, decide runs on the caller's goroutine, with their states at the time now. It returns the
+// changes, or none, and whether a full disk must reject them. An error means that the changes are in doubt.
+func (x *Executor) RunRound(
+	ctx context.Context, tenant string, names []string, above int64,
+	decide func(found []coord.State, now time.Time) (changes map[string]coord.Mutation, addsData bool),
+) (protocol.MultiKeyResult, error) {
+	o, obstacle := x.openRound(ctx, tenant, names, above)
+	if o == nil {
+		return protocol.MultiKeyResult{Obstacle: obstacle}, nil
+	}
+	defer o.leaveRound()
+
+	o.start()
+	o.lockWhen(func() bool { return o.multiKey.Prepared() || o.responded() })
+	if !o.responded() {
+		found, now := o.multiKey.Found()
+		o.mu.Unlock()
+		changes, addsData := decide(found, now)
+		o.conclude(changes, addsData)
+		o.lockWhen(o.responded)
+	}
+
+	defer o.mu.Unlock()
+	return o.roundResponse()
+}
+
+// openRound returns the locked operation for a transaction's round, or nil and the reason why there can be none.
+func (x *Executor) openRound(
+	ctx context.Context, tenant string, names []string, above int64,
+) (*operation, coord.CommitPath) {
+	v, t, ok := x.cluster.Tenants.Ready(ctx, tenant)
+	if !ok {
+		// The tenant may just have left the cache. If it is gone, the locks report that.
+		var err error
+		if v, t, err = x.cluster.Tenants.Await(ctx, tenant, time.Time{}); err != nil {
+			return nil, coord.PathUnavailable
+		}
+	}
+	if obstacle := v.RoundObstacle(t.ReplicationFactor); obstacle != coord.PathOneRound {
+		return nil, obstacle
+	}
+
+	keys := make([]coord.RoundKey, len(names))
+	var replicas cluster.ReplicaSet
+	for i, name := range names {
+		keys[i] = coord.RoundKey{Token: t.Token(name), Key: name}
+		set := v.ReplicaSetOf(keys[i].Token, t.ReplicationFactor)
+		if i > 0 && set != replicas {
+			return nil, coord.PathReplicaSets
+		}
+		replicas = set
+	}
+
+	if err := x.admit(); err != nil {
+		return nil, coord.PathUnavailable
+	}
+	o := x.openAt(opMultiKey, v, t, keys[0].Key, keys[0].Token, coord.Quorum, time.Time{})
+	o.dependsOnTime = true // The transaction's function receives the time.
+	o.multiKey.Prepare(x.env, o.deadline, &o.route.placer, keys, above)
+	return o, coord.PathOneRound
+}
+
+// lockWhen locks mu at a moment when a condition on a multi-key operation holds.
+func (o *operation) lockWhen(holds func() bool) {
+	o.mu.Lock()
+	for !holds() {
+		o.mu.Unlock()
+		<-o.advanced
+		o.mu.Lock()
+	}
+}
+
+// signalAdvance wakes the caller of a multi-key operation. A signal that is left over only causes another look.
+func (o *operation) signalAdvance() {
+	select {
+	case o.advanced <- struct{}{}:
+	default:
+	}
+}
+
+// conclude commits the changes of a prepared transaction, or releases its promises if there are none.
+func (o *operation) conclude(changes map[string]coord.Mutation, addsData bool) {
+	o.mu.Lock()
+	now := o.x.cluster.Clock.Now()
+	o.expireIfLate(now)
+	if len(changes) == 0 {
+		o.step(func() { o.multiKey.Release(&o.fx) })
+	} else {
+		o.step(func() { o.multiKey.Commit(changes, addsData, now, &o.fx) })
+	}
+	o.dispatch()
+}
+
+// roundResponse returns the result of a multi-key operation that has responded. The caller holds mu.
+func (o *operation) roundResponse() (protocol.MultiKeyResult, error) {
+	if o.fault != nil {
+		return protocol.MultiKeyResult{}, inDoubt(o.fault)
+	}
+	result, err := o.multiKey.Response()
+	if o.multiKey.Recovers() {
+		o.x.recoveries.count(err)
+	}
+	o.x.noteFailure("change", err)
+	return result, err
+}
+
+// leaveRound removes the caller's reference. After a panic of the caller, it also releases the promises.
+func (o *operation) leaveRound() {
+	o.mu.Lock()
+	o.step(func() { o.multiKey.Release(&o.fx) })
+	o.leave()
+}
