@@ -151,13 +151,9 @@ func (g *group) collectKeys(window int) error {
 	g.claimKeysIfSlow()
 	options := g.withClaim(g.claims.keys, protocol.ReadOptions{})
 
-	// Stale values are forgotten, or their keys would count twice towards the members' limit of bytes.
 	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
 	for _, k := range missing {
-		for _, tx := range k.users {
-			tx.size -= len(k.state.Value)
-		}
-		k.state = coord.State{}
+		k.forget()
 	}
 
 	start := func(k *key, to chan<- finding) {

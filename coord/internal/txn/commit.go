@@ -16,6 +16,7 @@ const maxBadRecords = 3
 
 // open begins an attempt by taking a transaction record from the pool. The record usually is marked as open already.
 func (g *group) open() error {
+	g.notePath()
 	r, err := g.takeRecord()
 	if err != nil {
 		return err

@@ -1,7 +1,14 @@
 // Package txn runs transactions over several keys of a tenant, and makes other operations wait for transactions.
-// The protocol needs only quorum reads and conditional operations: no leader, no common clock and no other store.
+// It needs only the keys' replicas: no leader, no common clock and no other store.
 //
-// # The protocol
+// # One round
+//
+// A transaction whose keys all have the same replicas first tries to commit in one multi-key round of Paxos
+// (protocol.MultiKey). The promises bring the values, the function runs, and the accept stores all changes. That takes
+// two round trips, and writes each key once. If the round does not apply, or is refused twice, it has had no effect,
+// and the transaction takes locks. coord.CommitPath lists the reasons.
+//
+// # The protocol with locks
 //
 //  1. Collect. The coordinator locks the keys that may change, and reads the other keys.
 //  2. Check. The coordinator reads all keys again. If no key has changed, all keys had the collected values and
@@ -60,9 +67,10 @@
 // The transactions of one coordinator do not compete on the storage nodes. They wait in a queue, and those that have
 // waited run as one transaction of the protocol, a group. The members' functions run one after another, each on the
 // changes of the earlier members, and one commit has all changes and receipts. This is group commit (DeWitt et al.,
-// "Implementation Techniques for Main Memory Database Systems", 1984). The invariants:
+// "Implementation Techniques for Main Memory Database Systems", 1984). Transactions that could commit in one round
+// share a group only with those on the same replicas, or with those that want their keys. The invariants:
 //
-//   - A member joins before the check, so all members take place between their request and their response.
+//   - A member joins before the round or the check, so all members take place between request and response.
 //   - No response leaves before the commit, because even a refusal may depend on an earlier member's change.
 //   - A member that fails, leaves or is postponed has no change in the commit.
 //

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -11,8 +12,9 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// group runs the transactions of its members as one transaction of the protocol: with one set of locks, one check and
-// one commit. The members' functions run one after another. Only the group's goroutine uses the state.
+// group runs the transactions of its members as one transaction of the protocol: in one multi-key round, or with one
+// set of locks, one check and one commit. The members' functions run one after another. Only the group's goroutine
+// uses the state.
 type group struct {
 	// These fields stay the same while the group runs.
 	m      *Manager
@@ -26,6 +28,11 @@ type group struct {
 	since    coord.Since // since is the start time of the oldest initial member, and gives the group its priority.
 	// expectsContention is set if an earlier group had to wait for the keys.
 	expectsContention bool
+	lane              lane
+
+	// footprint has the keys for which other members wait, and is nil unless the queue lists the group as running.
+	// queue.mu guards it.
+	footprint *footprint
 
 	// These fields follow the members as they come and go.
 	members     []*member
@@ -34,6 +41,8 @@ type group struct {
 	keys        []*key        // keys are the keys of the members, sorted by name.
 	ranges      ranges
 
+	rounds  rounds
+	inRound bool // inRound is set while the functions run on keys that a multi-key round has promised.
 	attempt attempt
 
 	// These fields outlast an attempt.
@@ -163,8 +172,8 @@ func (g *group) run() (unfinished []*member) {
 	initial := g.members
 	g.members = nil
 	g.admit(initial)
-	if !g.needsLocks() {
-		g.m.count(&g.m.stats.Attempts, 1) // A group that writes counts an attempt whenever it takes a record.
+	if !g.needsLocks() && !g.triesRound() {
+		g.m.count(&g.m.stats.Attempts, 1) // A group that writes counts an attempt for each round and each record.
 	}
 
 	// Each step runs one phase. A group that expects contention uses the first to place its claims, before any lock.
@@ -202,6 +211,8 @@ func (g *group) step(first bool) error {
 		return g.phase("wait", g.pollKeys)
 	case g.blocker() != 0:
 		return g.phase("wait", g.wait)
+	case g.triesRound():
+		return g.runRound()
 	case g.attempt.record == nil && g.needsLocks():
 		// The record must be open before the first lock, or others would take that lock for abandoned.
 		return g.phase("open", g.open)
@@ -221,6 +232,7 @@ func (g *group) admit(members []*member) {
 	for _, tx := range members {
 		tx.do(func() error {
 			tx.onEnd = g.signalMemberEnded
+			tx.path = cmp.Or(tx.obstacle, g.rounds.obstacle)
 			return nil
 		})
 		if tx.delayed {
@@ -464,8 +476,13 @@ func (g *group) trip() time.Duration {
 func (g *group) phase(name string, run func() error) error {
 	began := time.Now()
 	err := run()
+	g.tracePhase(name, began, err)
+	return err
+}
+
+// tracePhase records in the members' traces a phase that has just ended.
+func (g *group) tracePhase(name string, began time.Time, err error) {
 	for _, tx := range g.members {
 		tx.trace(name, began, err)
 	}
-	return err
 }

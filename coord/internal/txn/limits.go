@@ -42,6 +42,15 @@ func (k *key) measure(found *coord.State) {
 	}
 }
 
+// forget drops a stale state, or the key would count twice towards the members' limit of bytes.
+func (k *key) forget() {
+	for _, tx := range k.users {
+		tx.size -= len(k.state.Value)
+	}
+	k.state = coord.State{}
+	k.collected = false
+}
+
 // initialWindow returns how many keys a collect begins with. The window is small if a scan or an earlier collect has
 // shown a large value, because many such locks at once overflow the queue of a storage node, in every retry too.
 func (g *group) initialWindow() int {

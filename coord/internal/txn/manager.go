@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord/workers"
 )
 
-// Store runs operations on single keys, and does not wait for locks. *kv.Executor implements Store.
+// Store runs operations on replicas, and does not wait for locks. *kv.Executor implements Store.
 type Store interface {
 	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
 	StartRead(context.Context, coord.ReadRequest, protocol.ReadOptions, coord.Waiter)
@@ -24,6 +24,13 @@ type Store interface {
 	StartUpdate(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
 	// Prepare starts a round for the update that will join the invitation.
 	Prepare(coord.UpdateRequest)
+	// RunRound commits a transaction in one multi-key round, or says why not.
+	RunRound(
+		ctx context.Context, tenant string, names []string, above int64,
+		decide func(found []coord.State, now time.Time) (changes map[string]coord.Mutation, addsData bool),
+	) (protocol.MultiKeyResult, error)
+	// Recoveries counts the recoveries of multi-key promises.
+	Recoveries() (succeeded, failed uint64)
 	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
 	// Trip returns the usual round trip to the replicas of a key.
 	Trip(tenant, key string) time.Duration
@@ -150,6 +157,7 @@ func (m *Manager) Stats() coord.TransactionStats {
 	defer m.mu.Unlock()
 	stats := m.stats
 	stats.Queued = m.queued.Load()
+	stats.Recoveries, stats.FailedRecoveries = m.store.Recoveries()
 	return stats
 }
 

@@ -29,6 +29,8 @@ type member struct {
 	refusal error         // refusal is why the member may not change keys, or nil.
 	// clientDeadline is set if the deadline is the client's, and clear if it is the coordinator's write timeout.
 	clientDeadline bool
+	obstacle       coord.CommitPath // obstacle is why the request needs locks, or coord.PathOneRound.
+	lane           lane
 
 	// These fields belong to the queue or the group that has the member.
 	keys       keySet // keys has the keys to read, and tells which of them to lock.
@@ -42,10 +44,11 @@ type member struct {
 	// mutex guards the fields below, and is held while a function of the request runs. It is a channel, because
 	// virtual time (testing/synctest) stands still while a goroutine waits for a sync.Mutex.
 	mutex      chan struct{}
-	delayed    bool          // delayed is set once other requests have delayed the member.
-	committing bool          // committing is set while a commit with the member's changes may take effect.
-	onEnd      func()        // onEnd tells the member's group that the member has ended, and may be nil.
-	done       chan struct{} // done is closed when the member has ended, with result and err.
+	delayed    bool             // delayed is set once other requests have delayed the member.
+	committing bool             // committing is set while a commit with the member's changes may take effect.
+	path       coord.CommitPath // path is the way that the member has taken last.
+	onEnd      func()           // onEnd tells the member's group that the member has ended, and may be nil.
+	done       chan struct{}    // done is closed when the member has ended, with result and err.
 	result     coord.TransactionResult
 	err        error
 }
@@ -322,6 +325,14 @@ func (tx *member) ended() bool {
 func (tx *member) markDelayed() {
 	tx.do(func() error {
 		tx.delayed = true
+		tx.committing = false
+		return tx.checkTimeLeft(0)
+	})
+}
+
+// unmarkCommitting notes that the commit with the member's changes has had no effect, through nobody else's fault.
+func (tx *member) unmarkCommitting() {
+	tx.do(func() error {
 		tx.committing = false
 		return tx.checkTimeLeft(0)
 	})

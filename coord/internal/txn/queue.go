@@ -3,6 +3,7 @@ package txn
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -18,9 +19,9 @@ const (
 	maxGroupKeys = coord.MaxTransactionKeys
 	// maxQueued limits the transactions of one tenant that wait in a coordinator.
 	maxQueued = 4096
-	// While targetGroups groups of a tenant run, even transactions on other keys wait, so that many share the cost of
-	// one record. These transactions wait for at most gatherTrips round trips, because the running groups may be
-	// stuck.
+	// While targetGroups groups of a tenant run in a lane, even its transactions on other keys wait, so that many share
+	// the cost of one record or one round. They wait for at most gatherTrips round trips, because the running groups
+	// may be stuck.
 	targetGroups = 4
 	gatherTrips  = 4
 	// contestTime is how long an idle queue remembers its contested keys.
@@ -41,7 +42,7 @@ type queue struct {
 	users int // users counts the members and groups of the queue. queues.mu guards users.
 
 	mu      sync.Mutex
-	running map[*group]*footprint
+	running map[lane][]*group // running has the groups for whose keys other members wait.
 	waiting []*member
 	wanted  footprint   // wanted is the footprint of the waiting members.
 	timer   *time.Timer // timer starts a group beyond targetGroups, and is nil unless a member waits only for that.
@@ -67,7 +68,7 @@ func (qs *queues) enter(m *Manager, keyspace string) *queue {
 		q = &queue{
 			m: m, tenant: coord.TenantOfKeyspace(keyspace), keyspace: keyspace,
 			ctx:     guard.With(context.Background(), guard.Keyspace(keyspace)),
-			running: map[*group]*footprint{},
+			running: map[lane][]*group{},
 		}
 		qs.byKeyspace[keyspace] = q
 	}
@@ -84,33 +85,71 @@ func (qs *queues) leave(q *queue) {
 	}
 }
 
+// rivals yields the running groups that may share a key with a member. Keys in different lanes of rounds have different
+// replicas, and so differ. The caller holds q.mu.
+func (q *queue) rivals(tx *member) iter.Seq[*group] {
+	return func(yield func(*group) bool) {
+		stops := func(g *group) bool { return !yield(g) }
+		if !tx.lane.oneRound {
+			for _, groups := range q.running {
+				if slices.ContainsFunc(groups, stops) {
+					return
+				}
+			}
+			return
+		}
+		for _, l := range [...]lane{tx.lane, {}} {
+			if slices.ContainsFunc(q.running[l], stops) {
+				return
+			}
+		}
+	}
+}
+
 // conflictsWithRunning reports whether a member conflicts with a running group other than except.
 // The caller holds q.mu.
 func (q *queue) conflictsWithRunning(tx *member, except *group) bool {
-	for g, keys := range q.running {
-		if g != except && keys.conflicts(tx) {
+	for g := range q.rivals(tx) {
+		if g != except && g.footprint.conflicts(tx) {
 			return true
 		}
 	}
 	return false
 }
 
-// keyGroups counts the running groups without ranges. Only these can share a record. The caller holds q.mu.
-func (q *queue) keyGroups() (groups int) {
-	for g := range q.running {
+// isBusy reports whether targetGroups groups without ranges run in a lane. Only such groups can share a commit.
+// The caller holds q.mu.
+func (q *queue) isBusy(l lane) bool {
+	groups := 0
+	for _, g := range q.running[l] {
 		if len(g.ranges) == 0 {
 			groups++
 		}
 	}
-	return groups
+	return groups >= targetGroups
+}
+
+// list makes other members wait for the keys of a group. The caller holds q.mu.
+func (q *queue) list(g *group, keys *footprint) {
+	g.footprint = keys
+	q.running[g.lane] = append(q.running[g.lane], g)
+}
+
+// unlist undoes list, if that was called. The caller holds q.mu.
+func (q *queue) unlist(g *group) {
+	g.footprint = nil
+	q.running[g.lane] = slices.DeleteFunc(q.running[g.lane], func(other *group) bool { return other == g })
+	if len(q.running[g.lane]) == 0 {
+		delete(q.running, g.lane)
+	}
 }
 
 // reportConflicts reports the keys for which a new member must wait. The caller holds q.mu.
 func (q *queue) reportConflicts(tx *member) {
 	for name, write := range tx.keys {
 		blocked := q.wanted.keys.blocks(name, write)
-		for _, used := range q.running {
-			blocked = blocked || used.keys.blocks(name, write)
+		for g := range q.rivals(tx) {
+			blocked = blocked || g.footprint.keys.blocks(name, write)
 		}
 		if blocked {
 			q.m.options.Conflict(q.tenant, name, false)
@@ -129,13 +168,13 @@ func (q *queue) add(tx *member) error {
 	case conflicts:
 		q.reportConflicts(tx) // The tracker of hot keys then leads the keys' clients to one coordinator.
 	case !tx.MayWrite():
-		q.start([]*member{tx}, nil) // A reader needs no record, and so gains nothing from a group.
+		q.start([]*member{tx}, tx.lane, nil) // A reader needs no record, and so gains nothing from a group.
 		return nil
 	case !q.worthGrouping(tx):
 		// The writer starts alone. Its footprint makes later members wait for its keys.
 		keys := new(footprint)
 		keys.include(tx)
-		q.start([]*member{tx}, keys)
+		q.start([]*member{tx}, tx.lane, keys)
 		return nil
 	}
 
@@ -164,7 +203,7 @@ func (q *queue) add(tx *member) error {
 // worthGrouping reports whether a member that could start now should wait, in order to share a commit with others.
 // The caller holds q.mu.
 func (q *queue) worthGrouping(tx *member) bool {
-	if q.keyGroups() < targetGroups {
+	if !q.isBusy(tx.lane) {
 		return false
 	}
 	if len(tx.Ranges) > 0 {
@@ -175,8 +214,9 @@ func (q *queue) worthGrouping(tx *member) bool {
 }
 
 // start runs a group. Other members wait for the keys, which may be nil. The caller holds q.mu.
-func (q *queue) start(members []*member, keys *footprint) {
+func (q *queue) start(members []*member, l lane, keys *footprint) {
 	g := newGroup(q.m.queues.enter(q.m, q.keyspace), members)
+	g.lane = l
 	if keys != nil {
 		g.expectsContention = slices.ContainsFunc(members, q.contested.conflicts)
 		if g.expectsContention {
@@ -185,7 +225,7 @@ func (q *queue) start(members []*member, keys *footprint) {
 				keys.keys.put(name, written)
 			}
 		}
-		q.running[g] = keys
+		q.list(g, keys)
 	}
 
 	q.m.background(func() {
@@ -199,7 +239,7 @@ func (q *queue) start(members []*member, keys *footprint) {
 func (q *queue) detach(members []*member) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.start(members, nil)
+	q.start(members, lane{}, nil)
 }
 
 // extend assigns the keys that a member has discovered to the member's group, unless another group conflicts with them.
@@ -209,10 +249,10 @@ func (q *queue) extend(g *group, tx *member) bool {
 	if q.conflictsWithRunning(tx, g) {
 		return false
 	}
-	if q.running[g] == nil {
-		q.running[g] = new(footprint)
+	if g.footprint == nil {
+		q.list(g, new(footprint))
 	}
-	q.running[g].include(tx)
+	g.footprint.include(tx)
 	return true
 }
 
@@ -221,10 +261,10 @@ func (q *queue) finish(g *group, unfinished []*member) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if _, queued := q.running[g]; !queued && len(unfinished) == 0 {
+	if g.footprint == nil && len(unfinished) == 0 {
 		return // Nobody has waited for this group.
 	}
-	delete(q.running, g)
+	q.unlist(g)
 
 	// A group that has expected contention, but met none, clears the contested keys.
 	if g.expectsContention || len(g.contested) > 0 {
@@ -237,7 +277,7 @@ func (q *queue) finish(g *group, unfinished []*member) {
 
 	q.waiting = append(unfinished, q.waiting...)
 	q.m.queued.Add(int64(len(unfinished)))
-	q.schedule(targetGroups)
+	q.schedule(false)
 }
 
 // contest replaces the contested keys. The queue outlasts its members for a moment, because all clients of a group
@@ -250,27 +290,66 @@ func (q *queue) contest(keys keySet) {
 	}
 }
 
-// schedule starts groups of waiting members, until limit groups run. The caller holds q.mu.
-func (q *queue) schedule(limit int) {
+// schedule starts groups of waiting members in the lanes that are not busy. With oneMore, it also starts one group in
+// each busy lane. The caller holds q.mu.
+func (q *queue) schedule(oneMore bool) {
+	var served []lane // served has the lanes in which this call has started a group.
 	lastWasFull := false
 	for len(q.waiting) > 0 {
-		// The limit only serves to make groups larger, so it does not apply while they are full.
-		if q.keyGroups() >= limit && !lastWasFull {
-			q.startSoon()
+		heldBack := false
+		next := nextGroup{keys: new(footprint), mayStart: func(l lane) bool {
+			// Waiting only serves to make groups larger, so it is of no use while they are full.
+			may := lastWasFull || !q.isBusy(l) || (oneMore && !slices.Contains(served, l))
+			heldBack = heldBack || !may
+			return may
+		}}
+
+		members := q.take(nil, next.keys, maxMembers, next.admit)
+		if len(members) == 0 {
+			// Any other member that still waits needs a running group to finish, which schedules again.
+			if heldBack {
+				q.startSoon()
+			}
 			return
 		}
-
-		keys := new(footprint)
-		members := q.take(nil, keys, maxMembers, everyMember)
-		if len(members) == 0 {
-			return // Whoever still waits needs a running group to finish, which schedules again.
+		lastWasFull = next.full || len(members) == maxMembers
+		if oneMore {
+			served = append(served, members[0].lane)
 		}
-		lastWasFull = len(members) == maxMembers
-		q.start(members, keys)
+		q.start(members, next.lane, next.keys)
 	}
 }
 
-// startSoon makes sure that one more group is started after gatherTrips round trips. The caller holds q.mu.
+// nextGroup chooses the members of a new group by their lanes.
+type nextGroup struct {
+	keys     *footprint
+	mayStart func(lane) bool
+
+	begun bool // begun is set once the group has a member.
+	lane  lane
+	full  bool // full is set if a member has not fitted into the group's round.
+}
+
+// admit reports whether a member, which nothing else keeps waiting, joins the group.
+func (n *nextGroup) admit(tx *member) bool {
+	switch {
+	case !n.begun:
+		n.begun = n.mayStart(tx.lane)
+		n.lane = tx.lane
+		return n.begun
+	case tx.lane == n.lane:
+		fits := !n.lane.oneRound || len(n.keys.keys)+len(tx.keys) <= coord.MaxRoundKeys
+		n.full = n.full || !fits
+		return fits
+	case n.keys.conflicts(tx):
+		// The users of a hot key gain more from one large group with locks than from taking turns.
+		n.lane = lane{}
+		return true
+	}
+	return false // A group with keys on different replicas would need locks.
+}
+
+// startSoon makes sure that one more group is started in each lane after gatherTrips round trips. The caller holds q.mu.
 func (q *queue) startSoon() {
 	if q.timer != nil {
 		return
@@ -279,7 +358,7 @@ func (q *queue) startSoon() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.timer = nil
-		q.schedule(q.keyGroups() + 1)
+		q.schedule(true)
 	})
 }
 
@@ -327,7 +406,7 @@ func (q *queue) join(g *group, room int, fits func(*member) bool) []*member {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	keys := q.running[g]
+	keys := g.footprint
 	if keys == nil || room <= 0 || len(q.waiting) == 0 {
 		return nil
 	}

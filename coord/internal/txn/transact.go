@@ -53,6 +53,9 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		defer tx.endTrace()
 	}
 	err := m.run(ctx, tx)
+	if err == nil && tx.MayWrite() {
+		m.count(&m.stats.Paths[tx.path], 1)
+	}
 	return tx.result, m.conclude(tx.result, err)
 }
 
@@ -71,6 +74,7 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 	}
 	tenant := permit.Tenant
 	tx.placeReceipt(tenant.PartitionBy)
+	tx.chooseLane(permit.View, tenant)
 
 	q := m.queues.enter(m, tenant.Keyspace)
 	defer m.queues.leave(q)
@@ -128,7 +132,11 @@ func (m *Manager) conclude(result coord.TransactionResult, err error) error {
 }
 
 func (tx *member) endTrace() {
-	tx.Trace.Record(coord.TraceStep{At: time.Since(tx.began), Kind: coord.TraceResponse})
+	took := time.Since(tx.began)
+	if tx.MayWrite() {
+		tx.Trace.Record(coord.TraceStep{At: took, Kind: coord.TraceTransaction, What: "path: " + tx.path.String()})
+	}
+	tx.Trace.Record(coord.TraceStep{At: took, Kind: coord.TraceResponse})
 	if tx.Trace.Ended != nil {
 		tx.Trace.Ended(tx.Trace)
 	}

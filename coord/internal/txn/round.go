@@ -1,0 +1,221 @@
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
+)
+
+const (
+	// maxRefusals is how many rounds of a group the replicas may refuse before it takes locks. With only one,
+	// transactions that follow each other would meet the locks of the one before for ever.
+	maxRefusals = 2
+	// refusalTrips is for how many round trips a group pauses after a refusal, so that the keys can be unlocked.
+	refusalTrips = 2
+	// maxRounds limits all rounds of a group, including those in which a function has discovered further keys.
+	maxRounds = 4
+)
+
+// rounds is the state of a group's tries to commit in one multi-key round of Paxos, without locks and record.
+type rounds struct {
+	obstacle coord.CommitPath // obstacle is why the group takes locks, or coord.PathOneRound while it need not.
+	begun    int
+	refused  int
+	above    int64 // above is the timestamp that the next ballot must exceed.
+}
+
+// lane says which members can share a multi-key round: those whose keys have the same replicas. The zero lane is that
+// of the members which need locks.
+type lane struct {
+	oneRound bool
+	replicas cluster.ReplicaSet
+}
+
+// chooseLane finds out whether the member can commit in one round, as far as its request shows. Only speed depends
+// on the result, because Store.RunRound checks the keys' replicas again.
+func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant) {
+	tx.obstacle = v.RoundObstacle(t.ReplicationFactor)
+	switch {
+	case tx.obstacle != coord.PathOneRound:
+	case len(tx.Ranges) > 0:
+		tx.obstacle = coord.PathRanges
+	case len(tx.keys) > coord.MaxRoundKeys:
+		tx.obstacle = coord.PathManyKeys
+	case tx.Prepaid > len(tx.keys)*coord.ShortValueBytes:
+		tx.obstacle = coord.PathLargeValue
+	default:
+		for name := range tx.keys {
+			own := lane{oneRound: true, replicas: v.ReplicaSetOf(t.Token(name), t.ReplicationFactor)}
+			if tx.lane.oneRound && own != tx.lane {
+				tx.obstacle = coord.PathReplicaSets
+				tx.lane = lane{}
+				break
+			}
+			tx.lane = own
+		}
+	}
+	tx.path = tx.obstacle
+}
+
+// triesRound reports whether the group's next step is a multi-key round. Once the result is false for a group that may
+// write, it stays so.
+func (g *group) triesRound() bool {
+	r := &g.rounds
+	if r.obstacle != coord.PathOneRound {
+		return false
+	}
+
+	writes := false
+	for _, tx := range g.members {
+		// A round leaves nothing behind on a key that stays unchanged, so it also suits a member with LockLate.
+		writes = writes || (tx.MayWrite() && tx.refusal == nil)
+		if tx.obstacle != coord.PathOneRound {
+			r.obstacle = tx.obstacle
+			return false
+		}
+	}
+
+	switch {
+	case !writes && !g.needsLocks():
+		return false // Two reads are cheaper than a promise, and hold up nobody.
+	case len(g.keys) > coord.MaxRoundKeys:
+		r.obstacle = coord.PathManyKeys
+	case g.claims.keys || r.begun == maxRounds:
+		r.obstacle = coord.PathContention // The replicas would refuse the round for the group's own claims.
+	}
+	return r.obstacle == coord.PathOneRound
+}
+
+// runRound runs the members' functions, and commits their changes, in one multi-key round. Members that remain in the
+// group afterwards go on with its next step, which is another round or the first lock.
+func (g *group) runRound() error {
+	g.rounds.begun++
+	names := make([]string, len(g.keys))
+	for i, k := range g.keys {
+		names[i] = k.name
+	}
+
+	var d *decision
+	var totals commitTotals
+	phase, began := "prepare", time.Now()
+	result, err := g.m.store.RunRound(g.queue.ctx, g.tenant, names, g.rounds.above,
+		func(found []coord.State, now time.Time) (map[string]coord.Mutation, bool) {
+			g.took.check = time.Since(began)
+			g.tracePhase(phase, began, nil)
+			d = g.decideInRound(found, now)
+			phase, began = "accept", time.Now()
+			if d == nil {
+				return nil, false
+			}
+			totals = d.totals()
+			return d.changes, totals.addsData
+		})
+
+	switch {
+	case err != nil:
+		g.tracePhase(phase, began, err)
+		return g.handleRoundInDoubt(d, err)
+	case result.Committed:
+		g.took.commit = time.Since(began)
+		g.tracePhase(phase, began, nil)
+		g.completeRound(d, totals, result.Change)
+	case d != nil && len(d.changes) == 0:
+		g.respond(d) // The promises alone have shown that the values existed together.
+	case result.Obstacle != coord.PathOneRound:
+		g.tracePhase(phase, began, obstacleError(result.Obstacle))
+		g.handleObstacle(d, &result)
+	}
+	return nil
+}
+
+// obstacleError says in a trace why a round has not committed.
+type obstacleError coord.CommitPath
+
+func (e obstacleError) Error() string {
+	return "no commit in one round: " + coord.CommitPath(e).String()
+}
+
+// decideInRound is decide for the states that have come with the promises of a round.
+func (g *group) decideInRound(found []coord.State, now time.Time) *decision {
+	g.m.count(&g.m.stats.Attempts, 1)
+	bytes := 0
+	for i, k := range g.keys {
+		// Nothing protects a key after the round, so any later step must collect it again.
+		k.forget()
+		k.measure(&found[i])
+		bytes += len(found[i].Value)
+	}
+	g.m.store.Charge(g.tenant, bytes)
+
+	g.inRound = true
+	defer func() { g.inRound = false }()
+	return g.decide(now)
+}
+
+// completeRound ends the members whose changes a round has committed, with a version for all keys.
+func (g *group) completeRound(d *decision, totals commitTotals, version coord.ChangeID) {
+	g.m.countCommit(0, totals)
+	bytes := 0
+	for _, change := range d.changes {
+		bytes += len(change.Value)
+	}
+	g.m.store.Charge(g.tenant, bytes-totals.prepaidBytes)
+
+	report := d.newChangeReport()
+	for name := range report {
+		if effectOn(&g.key(name).state, d.changes[name]).Kind != coord.MutationNone {
+			report.note(name, version)
+		}
+	}
+	report.send()
+	g.respond(d)
+}
+
+// handleRoundInDoubt ends the members whose changes a recovery may still complete. d is nil if no function has run.
+func (g *group) handleRoundInDoubt(d *decision, err error) error {
+	g.rounds.obstacle = coord.PathUnavailable
+	if failure, ok := errors.AsType[*coord.WriteError](err); ok {
+		err = failure.Err
+	}
+	if d == nil {
+		return err
+	}
+	return g.handleFailedCommit(d, fmt.Errorf("%w: %w", errCommitInDoubt, err))
+}
+
+// handleObstacle decides how the group goes on after a round that has had no effect. d is nil if no function has run.
+func (g *group) handleObstacle(d *decision, result *protocol.MultiKeyResult) {
+	if d != nil {
+		for _, o := range d.outcomes {
+			o.member.unmarkCommitting()
+		}
+	}
+
+	r := &g.rounds
+	r.refused++
+	if result.Obstacle != coord.PathContention || r.refused == maxRefusals {
+		r.obstacle = result.Obstacle
+		return
+	}
+	r.above = result.Above
+	if result.Busy {
+		backoff.Sleep(g.ctx, refusalTrips*g.trip())
+	}
+}
+
+// notePath records for the members' traces and the statistics that they take locks, and why.
+func (g *group) notePath() {
+	for _, tx := range g.members {
+		if tx.obstacle == coord.PathOneRound { // Any other member has had its reason from the start.
+			tx.do(func() error {
+				tx.path = g.rounds.obstacle
+				return nil
+			})
+		}
+	}
+}
