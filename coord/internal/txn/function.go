@@ -196,7 +196,7 @@ func (d *decision) run(o *outcome) {
 		k := d.g.key(tx.receipt)
 		lifetime := d.g.m.options.Receipts.Of(tx.Stamp)
 		stored := d.get(k)
-		if !d.g.mayChange(k) && lifetime.MayHaveEnded(&stored, d.now) {
+		if !k.writable && lifetime.MayHaveEnded(&stored, d.now) {
 			o.missing.put(tx.receipt, true) // Locking the receipt shows its age, which a read does not.
 			return
 		}
@@ -229,20 +229,17 @@ func (d *decision) run(o *outcome) {
 		}
 	}
 
-	// Outside a multi-key round, only an unlock applies a change, so each changed key must be locked first.
+	// Unless the group commits in one round, only an unlock applies a change. So each changed key must be writable.
 	for name := range changes {
 		// A key that only other members use must become this member's too. k is nil until the group indexes the key.
 		_, known := tx.keys[name]
-		if k := d.g.key(name); !known || k == nil || !d.g.mayChange(k) {
+		if k := d.g.key(name); !known || k == nil || !k.writable {
 			o.missing.put(name, true)
 		}
 	}
 	o.changes = changes
 	o.result = coord.TransactionResult{Response: response, Committed: len(changes) > 0}
 }
-
-// mayChange reports whether the group holds a collected key in a way that lets a commit change it.
-func (g *group) mayChange(k *key) bool { return k.writable || g.inRound }
 
 // validChanges copies the mutations that a function has returned, except for those that change nothing. It fails if
 // they name an internal key, or are too large.

@@ -42,7 +42,6 @@ type group struct {
 	ranges      ranges
 
 	rounds  rounds
-	inRound bool // inRound is set while the functions run on keys that a multi-key round has promised.
 	attempt attempt
 
 	// These fields outlast an attempt.
@@ -172,7 +171,7 @@ func (g *group) run() (unfinished []*member) {
 	initial := g.members
 	g.members = nil
 	g.admit(initial)
-	if !g.needsLocks() && !g.triesRound() {
+	if !g.needsLocks() {
 		g.m.count(&g.m.stats.Attempts, 1) // A group that writes counts an attempt for each round and each record.
 	}
 
@@ -211,9 +210,11 @@ func (g *group) step(first bool) error {
 		return g.phase("wait", g.pollKeys)
 	case g.blocker() != 0:
 		return g.phase("wait", g.wait)
-	case g.triesRound():
-		return g.runRound()
 	case g.attempt.record == nil && g.needsLocks():
+		g.rounds.obstacle = g.roundObstacle()
+		if g.rounds.obstacle == coord.PathOneRound {
+			return g.runRound()
+		}
 		// The record must be open before the first lock, or others would take that lock for abandoned.
 		return g.phase("open", g.open)
 	case !g.complete():

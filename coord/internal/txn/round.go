@@ -62,33 +62,26 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant) {
 	tx.path = tx.obstacle
 }
 
-// triesRound reports whether the group's next step is a multi-key round. Once the result is false for a group that may
-// write, it stays so.
-func (g *group) triesRound() bool {
-	r := &g.rounds
-	if r.obstacle != coord.PathOneRound {
-		return false
+// roundObstacle returns why a group that may write must take locks, or else coord.PathOneRound.
+func (g *group) roundObstacle() coord.CommitPath {
+	if g.rounds.obstacle != coord.PathOneRound {
+		return g.rounds.obstacle // A group that has begun with locks keeps to them.
 	}
-
-	writes := false
 	for _, tx := range g.members {
-		// A round leaves nothing behind on a key that stays unchanged, so it also suits a member with LockLate.
-		writes = writes || (tx.MayWrite() && tx.refusal == nil)
 		if tx.obstacle != coord.PathOneRound {
-			r.obstacle = tx.obstacle
-			return false
+			return tx.obstacle
 		}
 	}
 
 	switch {
-	case !writes && !g.needsLocks():
-		return false // Two reads are cheaper than a promise, and hold up nobody.
 	case len(g.keys) > coord.MaxRoundKeys:
-		r.obstacle = coord.PathManyKeys
-	case g.claims.keys || r.begun == maxRounds:
-		r.obstacle = coord.PathContention // The replicas would refuse the round for the group's own claims.
+		return coord.PathManyKeys
+	case g.claims.keys:
+		return coord.PathContention // The replicas would refuse the round for the group's own claims.
+	case g.rounds.begun == maxRounds:
+		return coord.PathContention
 	}
-	return r.obstacle == coord.PathOneRound
+	return coord.PathOneRound
 }
 
 // runRound runs the members' functions, and commits their changes, in one multi-key round. Members that remain in the
@@ -151,9 +144,6 @@ func (g *group) decideInRound(found []coord.State, now time.Time) *decision {
 		bytes += len(found[i].Value)
 	}
 	g.m.store.Charge(g.tenant, bytes)
-
-	g.inRound = true
-	defer func() { g.inRound = false }()
 	return g.decide(now)
 }
 
