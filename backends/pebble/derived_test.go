@@ -75,6 +75,7 @@ func newLossCase(t *testing.T) *lossCase {
 	recordTenant(t, n, coord.TenantRecord{ID: "t"})
 	// An index that has not begun would pass every check.
 	must.Succeed(t, n.ensureEpoch(t.Context(), coord.NewestClusterVersion.FirstEpoch()))
+	must.Succeed(t, do(n, roundCall(coord.CallPrepareKeys, now+1000, "promised", "with it")).Err)
 	time.Sleep(time.Second) // The node builds its indexes, and writes a checkpoint.
 	must.Succeed(t, n.tasks.run(t.Context(), 0, n.saveProgress))
 
@@ -167,6 +168,9 @@ func (c *lossCase) check(d derived) error {
 	case *lowWaterMarks:
 		mark := d.of(plainToken("t", "dropped"))
 		return unless((mark == 7 && !c.loss.total) || (mark == 0 && c.loss.total), fmt.Sprint("the mark is ", mark))
+	case *multiKeyPromises:
+		promised := read(n, "with it").Promise != coord.NoPromise
+		return unless(promised != c.loss.total, fmt.Sprint("the key has a promise: ", promised))
 	case *changeLog:
 		page, err := n.Changes(t.Context(), c.watching)
 		if errors.Is(err, coord.ErrChangesForgotten) {
@@ -234,7 +238,7 @@ func TestDerivedStructuresOutlastEveryLoss(t *testing.T) {
 func TestIndexesHaveTheirOwnNamespaces(t *testing.T) {
 	taken := []byte{
 		'm', layout.Tenant, layout.LowWater, layout.Record, layout.Value, layout.Tree, layout.Watch, layout.Change,
-		layout.Mark,
+		layout.Mark, layout.Promise,
 	}
 	for _, x := range openTestNode(t, NodeOptions{}).indexer.indexes {
 		if slices.Contains(taken, x.namespace()) {

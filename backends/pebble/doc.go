@@ -11,6 +11,9 @@
 // Both end in turn.commit (commit.go), which writes the records and all that derives from them in one batch.
 // The invariants are checked on that way, and a violation fails the call (verify.go).
 //
+// A multi-key round is decided in a group like any write, and all of its versions share the batch (group_round.go).
+// Its promise is stored in that batch too, and leaves the disk with the first commit after its release (multikey.go).
+//
 // Background work, such as building an index, consists of jobs. They share one loop (internal/jobs), and take short
 // turns, so that writes come first. Node.listJobs has them all.
 //
@@ -29,7 +32,7 @@
 // and discards them only when a coordinator is ready to rebuild them from other replicas. Any other damage is cut out
 // at once (damage.go). In both cases, each derived structure is told what is lost. An index that the loss makes wrong
 // is built again in the background, and is not read until it is complete. The node's own state is written again from
-// memory.
+// memory, and so are its multi-key promises. A node that cannot read these at a start does not start.
 //
 // Node.Clear is the loss of all records. A coordinator asks for it if the disk is an outdated copy.
 //

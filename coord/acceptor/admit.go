@@ -4,6 +4,9 @@
 // Promises.Prepare is phase 1, and Admit followed by Promises.Accept is phase 2. The invariant: after a node has
 // promised a ballot for a key, the node stores no uncommitted version with a lower ballot, even after a restart.
 // For example, a node that has promised ballot 7 rejects a write at timestamp 5 with a *coord.PreemptedError.
+//
+// MultiKeyPromises has both phases for a round with several keys. Those promises are stored one by one, and keep every
+// other writer away from their keys until they are released.
 package acceptor
 
 import (

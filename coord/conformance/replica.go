@@ -80,7 +80,7 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 			c.run(&replicaCase{t: t, suite: suite})
 		})
 	}
-	for _, c := range slices.Concat(topologyCases, promiseCases, changesCases, snapshotCases, nameCases) {
+	for _, c := range slices.Concat(topologyCases, promiseCases, multiKeyCases, changesCases, snapshotCases, nameCases) {
 		t.Run(c.name, func(t *testing.T) {
 			c.run(&replicaCase{t: t, suite: suite})
 		})
