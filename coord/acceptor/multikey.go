@@ -267,7 +267,7 @@ func (m *MultiKeyPromises) checkRoom(round *coord.Round) error {
 		limit *= 2
 	}
 	if len(m.byKey) >= limit {
-		return fmt.Errorf("%w: %d keys have promises of unfinished transactions", coord.ErrReplicaRejected, len(m.byKey))
+		return fmt.Errorf("%w: %d keys have promises of open transactions", coord.ErrReplicaRejected, len(m.byKey))
 	}
 	return nil
 }

@@ -80,7 +80,8 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 			c.run(&replicaCase{t: t, suite: suite})
 		})
 	}
-	for _, c := range slices.Concat(topologyCases, promiseCases, multiKeyCases, changesCases, snapshotCases, nameCases) {
+	others := slices.Concat(topologyCases, promiseCases, multiKeyCases, changesCases, snapshotCases, nameCases)
+	for _, c := range others {
 		t.Run(c.name, func(t *testing.T) {
 			c.run(&replicaCase{t: t, suite: suite})
 		})

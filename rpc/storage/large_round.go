@@ -57,9 +57,13 @@ func (c *Client) startLargeRound(call *coord.Call) {
 	}
 
 	c.largeRounds.Go(func() {
-		err := c.largeRound(call)
-		<-c.roundPlaces
-		call.Finish(err)
+		var err error
+		defer func() {
+			<-c.roundPlaces
+			call.Finish(err)
+		}()
+		defer panics.Handle(func(fault error) { err = inDoubt("%s: %v", c.opts.name(), fault) })
+		err = c.largeRound(call)
 	})
 }
 
