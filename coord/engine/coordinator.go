@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/isolation"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
+	"github.com/pairdb/coordinator/coord/internal/promises"
 	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
@@ -121,9 +122,12 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
+	sweeper := promises.New(state, promises.Options{
+		Recover: steps.Recover, Elected: func() bool { return c.lease.held() },
+	})
 	c.Members = rebalance.New(state, c.KV, state.Catalog(), rebalance.Options{
-		Checkpoints: o.Metadata,
-		CopyRate:    o.CopyRate, CleanupDelay: o.CleanupDelay,
+		Checkpoints: o.Metadata, Promises: sweeper,
+		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay,
 	})
 	stripDelay := max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset
 	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
@@ -138,14 +142,14 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Watches = watch.New(state, c.KV, c.Transactions, o.TombstoneGrace)
 	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{
 		Metadata: o.Metadata, ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Commit: txn.Commit,
-		CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace,
+		CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace, Promises: sweeper,
 	})
 	detector := isolation.New(state, o.Metadata, o.Events.Isolated)
 	c.lease = &maintenanceLease{
 		metadata: state.Catalog(), report: state.Report, isolated: detector.Isolated,
 		holder:  state.Identity.Writer().ID + "/" + rand.Text(),
 		changes: taskGroup{tasks: []task{c.Members.Run, c.Erasure.Run}},
-		upkeep:  taskGroup{tasks: []task{c.Repairs.Run, c.collector.Run}},
+		upkeep:  taskGroup{tasks: []task{c.Repairs.Run, c.collector.Run, sweeper.Run}},
 	}
 
 	running, stop := context.WithCancel(context.Background())

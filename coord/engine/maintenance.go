@@ -19,8 +19,8 @@ const (
 	leaseTimeout = time.Second
 )
 
-// maintenanceLease elects the coordinator that runs topology changes, anti-entropy and garbage collection.
-// The lease only avoids duplicate work: all of this work is safe even if several coordinators do it at once.
+// maintenanceLease elects the coordinator that runs topology changes, anti-entropy, garbage collection and the sweep
+// of promises. The lease only avoids duplicate work: all of it is safe even if several coordinators do it at once.
 type maintenanceLease struct {
 	metadata coord.LeaseStore
 	report   func(ctx context.Context, what string, err error)

@@ -84,7 +84,7 @@ func (c *Coordinator) Outages(nodes []coord.NodeState) []coord.Outage {
 // ReplicationFactors returns the factors of the tenants that this coordinator has seen, ascending and without I/O.
 func (c *Coordinator) ReplicationFactors() []int { return c.Cluster.Catalog().KnownFactors() }
 
-// Postponed returns the pending migrations that wait for disk space, without I/O.
+// Postponed returns the pending migrations that wait for disk space or for unfinished transactions, without I/O.
 func (c *Coordinator) Postponed() []coord.MigrationState { return c.Members.Postponed() }
 
 // Nodes asks each registered node for the current state, and orders the states by node id.

@@ -90,6 +90,11 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 
 		// Each try may hold the writes twice as long as the one before, so that slow nodes get their turn.
 		limit := min(min(max(holdPings*slowest, minHold), maxHold)<<(try-1), coord.MaxHoldTime)
+		c.pausePromises(ctx, s.options.Promises, limit)
+		if err := c.narrow(ctx); err != nil {
+			return nil, err
+		}
+
 		c.baseIndex = c.chooseBase(bases, s.cluster.Clock.Wall(), s.options.TombstoneGrace)
 		held := c.take(ctx, limit, bases[c.baseIndex], s.cluster.Clock.Wall)
 		s.pause.Store(int64(c.pause))
@@ -196,6 +201,21 @@ func (c *cut) ping(ctx context.Context) time.Duration {
 			})
 		if c.check() == nil || time.Now().After(ends) || !backoff.Sleep(ctx, protocol.PollMax) {
 			return slices.Max(append(trips, 0))
+		}
+	}
+}
+
+// pausePromises lets the multi-key promises run out on the nodes that have responded to the ping, because a node with
+// a promise takes no snapshot. Writes go on meanwhile, and transactions take locks until the hold is over.
+func (c *cut) pausePromises(ctx context.Context, promises Promises, hold time.Duration) {
+	if c.view.Topology.ClusterVersion() < coord.ClusterVersion5 {
+		return
+	}
+	nodes := cluster.Succeeded(c.asked, c.errs)
+	for n, err := range promises.Pause(ctx, c.view, nodes, c.covers, hold) {
+		// Any other failure may pass, and the hold finds out.
+		if errors.Is(err, coord.ErrPromisesOpen) {
+			c.errs[slices.Index(c.asked, nodes[n])] = err
 		}
 	}
 }

@@ -6,6 +6,7 @@
 // backup entirely or not at all.
 //
 //  1. The cut (cut.go). The storage nodes stop committing for about a round trip, and each node takes a snapshot.
+//     A node counts only if it has no multi-key promise, so that the snapshots have no undecided multi-key round.
 //  2. The export (snapshot.go) reads the snapshots as a recovery would.
 //     A key has the highest version among its replicas.
 //     A locked key gets the change from the transaction's record, if that record is committed (locks.go).

@@ -18,6 +18,16 @@ type Options struct {
 	// ReplicationFactors returns the replication factors of all tenants, in ascending order.
 	ReplicationFactors func(context.Context) ([]int, error)
 	Commit             CommitDecoder
+	Promises           Promises
+}
+
+// Promises ends the multi-key promises of storage nodes.
+type Promises interface {
+	// Pause makes nodes refuse new promises until the time "then" after the call, and waits for a few seconds at most,
+	// until they have none. errs[i] wraps coord.ErrPromisesOpen if peers[i] has some left.
+	Pause(
+		ctx context.Context, v *cluster.View, peers []*cluster.Peer, enough cluster.Enough, then time.Duration,
+	) (errs []error)
 }
 
 // Service exports and imports the versions of tenants. Service is safe for concurrent use.

@@ -87,8 +87,8 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	}
 	var r *round
 	var err error
-	if s.all && (resizes(&seen) || resizes(&step.Next)) {
-		// Only one tenant's keys move. A change of the members moves those of all, and relies on no log of changes.
+	if s.all && (resizes(&seen) || resizes(&step.Next) || step.Next.DrainsPromises()) {
+		// At most one tenant's keys move. A change of the members moves those of all, and relies on no log of changes.
 		r, err = c.compareChanges(ctx, p)
 	} else {
 		r, err = c.compare(ctx, s, p)

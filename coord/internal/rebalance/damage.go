@@ -60,8 +60,19 @@ func (r *Rebalancer) heal(ctx context.Context, v *cluster.View, p *cluster.Peer)
 			" if the other replicas are lost for good: coordinator node add -accept-data-loss %s %s",
 			m.Node, err, m.Node, p.Node.Address())
 	}
+
+	drained, err := r.drainer.run(ctx, v, planned.Current())
+	if errors.Is(err, errSuperseded) {
+		return nil // The next attempt repeats the checks.
+	}
+	if err != nil {
+		return fmt.Errorf("heal storage node %s: %w", m.Node, err)
+	}
 	defer r.notify()
-	return r.changeAt(ctx, v, func(t *coord.Topology) (coord.Topology, error) {
+	return r.changeAt(ctx, drained.view, func(t *coord.Topology) (coord.Topology, error) {
+		if err := r.drainer.check(ctx, drained); err != nil {
+			return *t, fmt.Errorf("heal storage node %s: %w", m.Node, err)
+		}
 		return topology.BeginHealing(t, m, damaged, r.now())
 	})
 }

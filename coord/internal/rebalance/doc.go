@@ -21,6 +21,9 @@
 // a replacement retires the old disk for good, and so waits until the other replicas suffice.
 // A migration that waits for step 1 changes no vote, and is overtaken by the others.
 //
+// Before step 1, a draining epoch ends the promises of multi-key rounds, which could otherwise be copied in part
+// (drain.go). Transactions take locks from then on, so the drain comes after everything else that step 1 waits for.
+//
 // A migration must not take the disk space of clients. One forecast, from the sizes in the nodes' hash trees, serves
 // plans, the check of a request, and the check before step 1. A forecast can be wrong, and a rebuild is never refused.
 // So step 2 also pauses while a receiver is short of room, by the same rule (disk.room).

@@ -1,6 +1,7 @@
 package rebalance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,7 +84,9 @@ func (r *Rebalancer) step(ctx context.Context) (more bool, err error) {
 		err := withWayOut(next, r.ready.check(ctx, v, next))
 		if err == nil {
 			more, err = r.start(ctx, v, next)
-			overtaken := next.Kind == coord.MigrationReplace || errors.As(err, new(*roomError))
+			// A rebuild whose drain lacks nodes may need a later migration that accepts their loss.
+			overtaken := next.Kind == coord.MigrationReplace || errors.As(err, new(*roomError)) ||
+				(topology.Rebuilds(next) && errors.Is(err, errUndrained))
 			if err == nil || !overtaken {
 				return more, r.note(next.ID, err)
 			}
@@ -122,7 +125,7 @@ func (r *Rebalancer) start(ctx context.Context, v *cluster.View, next *coord.Mig
 			return true, r.CancelMigration(ctx, next.ID)
 		}
 	}
-	return true, withWayOut(next, r.begin(ctx, v, next.ID))
+	return true, withWayOut(next, r.drainAndBegin(ctx, v, next))
 }
 
 // giveUp ensures that the data of a node never counts again, even if the node returns.
@@ -178,8 +181,46 @@ func (r *Rebalancer) waiting(id string) string {
 	return r.stuck[id]
 }
 
-// begin starts a pending migration, or marks the migration as failed if the migration has become impossible.
-func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string) error {
+// drainAndBegin starts a pending migration for which nothing but the multi-key promises is left to wait for, or
+// marks it as failed if it has become impossible.
+func (r *Rebalancer) drainAndBegin(ctx context.Context, checked *cluster.View, m *coord.Migration) error {
+	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
+	defer cancel()
+	reason, err := r.impossible(bounded, &checked.Topology, m)
+	if err != nil {
+		return fmt.Errorf("begin migration %s: %w", m.ID, err)
+	}
+	if reason != "" {
+		return r.fail(ctx, checked, m.ID, reason)
+	}
+
+	drained, err := r.drainer.run(ctx, checked, m)
+	if errors.Is(err, errSuperseded) {
+		return nil // The next step repeats the checks.
+	}
+	if err != nil {
+		return fmt.Errorf("begin migration %s: %w", m.ID, err)
+	}
+	err = r.begin(ctx, drained, m)
+	if errors.Is(err, errUndrained) {
+		return errors.Join(err, r.drainer.recordStall(ctx, drained.view, m.ID))
+	}
+	return err
+}
+
+// fail marks a pending migration as failed, for a reason that was found in a view.
+func (r *Rebalancer) fail(ctx context.Context, checked *cluster.View, id, reason string) error {
+	return r.changeAt(ctx, checked, func(t *coord.Topology) (coord.Topology, error) {
+		if m := t.Migration(id); m == nil || m.Status != coord.MigrationPending {
+			return *t, cluster.ErrUnchanged
+		}
+		return topology.Withdraw(t, id, coord.MigrationFailed, reason, r.now())
+	})
+}
+
+// begin starts a pending migration, unless something has changed since it was checked and drained.
+func (r *Rebalancer) begin(ctx context.Context, drained *drain, checked *coord.Migration) error {
+	id := checked.ID
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	err := r.cluster.ChangeTopology(bounded, func(t *coord.Topology) (step coord.TopologyStep, err error) {
@@ -188,7 +229,7 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		// The checks were made for other disks, so the next step repeats them.
-		if !sameDisks(&checked.Topology, t, id) {
+		if !sameRing(&drained.view.Topology, t) || !sameJoining(checked, next) {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		if len(topology.NodesToClean(t, next)) > 0 {
@@ -196,21 +237,21 @@ func (r *Rebalancer) begin(ctx context.Context, checked *cluster.View, id string
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 
-		reason, err := r.impossible(bounded, t, next)
-		if err != nil {
+		// A tenant may have been created or deleted during the drain. The next step then marks the migration as failed.
+		if reason, err := r.impossible(bounded, t, next); err != nil || reason != "" {
+			return coord.TopologyStep{}, cmp.Or(err, cluster.ErrUnchanged)
+		}
+		if err := r.drainer.check(bounded, drained); err != nil {
 			return coord.TopologyStep{}, err
 		}
-		if reason != "" {
-			step.Next, err = topology.Withdraw(t, id, coord.MigrationFailed, reason, r.now())
-		} else {
-			step.Next, err = topology.Begin(t, id, r.now())
-			if next.Kind == coord.MigrationRemove && !next.Force {
-				// The metadata store checks that no tenant, even a new one, needs more nodes.
-				step.MostReplicas = t.Members() - 1
-			}
-			if err == nil {
-				err = r.ready.confirm(bounded, next, &step.Next)
-			}
+
+		step.Next, err = topology.Begin(t, id, r.now())
+		if next.Kind == coord.MigrationRemove && !next.Force {
+			// The metadata store checks that no tenant, even a new one, needs more nodes.
+			step.MostReplicas = t.Members() - 1
+		}
+		if err == nil {
+			err = r.ready.confirm(bounded, next, &step.Next)
 		}
 		return step, err
 	})

@@ -229,6 +229,11 @@ func (r *Rebalancer) AcceptLostDisks(ctx context.Context, id string) (rebuild co
 		damaged = who.Damaged
 	}
 
+	// The consent covers the transactions that cannot be recovered, so a failure of the drain changes nothing.
+	if v := r.cluster.View(); v.Migration == nil && (damaged != nil || v.Topology.WaitingReplacement(id) != nil) {
+		_, _ = r.drainer.run(ctx, v, &coord.Migration{AcceptLoss: true})
+	}
+
 	err = r.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if damaged != nil && t.Node(id) != nil && topology.Replacement(t, id) == nil {
 			m := r.newMigration(coord.MigrationReplace, id)

@@ -1,6 +1,7 @@
 package rebalance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -113,7 +114,7 @@ func (g *roomGuard) ask(ctx context.Context, p *cluster.Peer) int64 {
 	}
 }
 
-// errSuperseded ends a paused copy whose migration has ended or restarted.
+// errSuperseded ends a paused copy whose migration has ended or restarted, or a drain whose ring has changed.
 var errSuperseded = errors.New("the migration has changed")
 
 // pageWithRoom is like page, but pauses while a receiver lacks room. The page is scanned anew after a pause.
@@ -189,22 +190,30 @@ func (r *Rebalancer) recordPause(ctx context.Context, id, node string) error {
 	})
 }
 
-// Postponed returns the pending migrations that did not fit on the disks when they were to begin, without I/O.
+// Postponed returns the pending migrations that disk space or multi-key promises have kept from beginning, without I/O.
 func (r *Rebalancer) Postponed() (all []coord.MigrationState) {
 	for _, m := range topology.Pending(&r.cluster.View().Topology) {
-		if m.PausedFor != "" {
-			s := coord.MigrationState{Migration: *m}
-			s.Waiting = lackOfRoom(m, m.PausedFor)
+		s := coord.MigrationState{Migration: *m}
+		s.Waiting = r.recordedWait(m)
+		if s.Waiting != "" {
 			all = append(all, s)
 		}
 	}
 	return all
 }
 
+// recordedWait returns what a migration waits for according to the topology, or "".
+func (r *Rebalancer) recordedWait(m *coord.Migration) string {
+	switch {
+	case m.PausedFor != "":
+		return lackOfRoom(m, m.PausedFor)
+	case topology.DrainStalls(&r.cluster.View().Topology, m):
+		return stalledDrain
+	}
+	return ""
+}
+
 // explainWait fills in what an unfinished migration waits for.
 func (r *Rebalancer) explainWait(s *coord.MigrationState) {
-	s.Waiting = r.waiting(s.ID)
-	if s.PausedFor != "" && s.Waiting == "" {
-		s.Waiting = lackOfRoom(&s.Migration, s.PausedFor)
-	}
+	s.Waiting = cmp.Or(r.waiting(s.ID), r.recordedWait(&s.Migration))
 }

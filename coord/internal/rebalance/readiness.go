@@ -157,11 +157,14 @@ func (r readiness) drop(ctx context.Context, m *coord.Migration) error {
 	})
 }
 
-// sameDisks reports whether what readiness has found out about a migration in one topology also holds in another.
-func sameDisks(checked, now *coord.Topology, migration string) bool {
-	same := func(a, b coord.StorageNode) bool { return a.UUID == b.UUID && a.Address() == b.Address() }
-	was := checked.Migration(migration).Joining
-	is := now.Migration(migration).Joining
-	return checked.Epoch == now.Epoch && slices.EqualFunc(checked.Nodes, now.Nodes, same) &&
-		(is == nil || same(*was, *is))
+// sameJoining reports whether what readiness has found out about the new disk of a migration still holds.
+func sameJoining(checked, now *coord.Migration) bool {
+	return now.Joining == nil || sameDisk(*checked.Joining, *now.Joining)
 }
+
+// sameRing reports whether two topologies have the same epoch, and the same disks at the same addresses.
+func sameRing(a, b *coord.Topology) bool {
+	return a.Epoch == b.Epoch && slices.EqualFunc(a.Nodes, b.Nodes, sameDisk)
+}
+
+func sameDisk(a, b coord.StorageNode) bool { return a.UUID == b.UUID && a.Address() == b.Address() }

@@ -22,6 +22,7 @@ type Metadata interface {
 // Options configures a Rebalancer.
 type Options struct {
 	Checkpoints  coord.Checkpoints // Checkpoints keeps the progress of migrations and cleanups.
+	Promises     Promises          // Promises ends the multi-key promises before each migration.
 	CopyRate     int64             // CopyRate limits how fast a migration copies data, in bytes per second.
 	CleanupDelay time.Duration     // CleanupDelay is how long a node keeps ranges that have moved away.
 }
@@ -34,6 +35,7 @@ type Rebalancer struct {
 	kv       *kv.Executor
 	metadata Metadata
 	ready    readiness
+	drainer  *drainer
 	cleanup  *prune.Job
 
 	wake     chan struct{} // wake makes Rebalancer.migrate look for work now, and has capacity 1.
@@ -56,13 +58,18 @@ func New(c *cluster.Cluster, x *kv.Executor, metadata Metadata, options Options)
 		options: options, cluster: c, kv: x, metadata: metadata, cleanup: prune.New(c, options.Checkpoints),
 		ready: readiness{c, metadata}, wake: make(chan struct{}, 1), stuck: map[string]string{},
 		postponed: map[string]postponement{},
+		drainer:   &drainer{cluster: c, metadata: metadata, promises: options.Promises},
 	}
 }
 
 // Run runs the queued migrations, and rebuilds disks that are corrupt or were restored from an outdated copy, until
 // ctx ends. One coordinator is enough, but several may safely run at once.
 func (r *Rebalancer) Run(ctx context.Context) {
-	cluster.RunAll(ctx, r.watchDisks, r.healAll, r.migrate)
+	cluster.RunAll(ctx, r.watchDisks, r.healAll, r.migrate, r.watchDrains)
+}
+
+func (r *Rebalancer) watchDrains(ctx context.Context) {
+	r.cluster.Repeat(ctx, drainPoll, "end a draining epoch", r.drainer.endUnused)
 }
 
 // FillStats sets the fields of s that describe migrations.

@@ -43,6 +43,7 @@ func EndDrain(t *coord.Topology) coord.Topology {
 func WithStalledDrain(t *coord.Topology, id string) coord.Topology {
 	next := NextVersion(t)
 	next.Migration(id).StalledDrain = t.Epoch
+	next.Migration(id).PausedFor = ""
 	return next
 }
 

@@ -39,7 +39,7 @@ func CheckStep(t *coord.Topology, step *coord.TopologyStep) error {
 			return coord.Invariant("migration %s had ended as %s, and is now %s", m.ID, before.Status, m.Status)
 		}
 	}
-	return nil
+	return checkDrain(t, next)
 }
 
 // sameQuorums reports whether two topologies give each key the same replicas, on the same disks, with the same votes.

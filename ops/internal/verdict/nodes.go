@@ -76,6 +76,11 @@ func (j *judgement) judgeNodes() {
 		}
 	}
 	for _, m := range j.Postponed {
+		if m.PausedFor == "" {
+			what := fmt.Sprintf("A migration cannot begin before earlier transactions end: %s.", Describe(&m.Migration))
+			j.add(Degraded, what, "Transactions take locks meanwhile, and are slower.", UnblockMigration, m.Waiting)
+			continue
+		}
 		what := fmt.Sprintf("A migration cannot begin for lack of disk space on %s: %s.",
 			m.PausedFor, Describe(&m.Migration))
 		j.add(Degraded, what, "Repair and other migrations go on.", UnblockMigration, m.Waiting)

@@ -77,6 +77,13 @@ func TestMigrationWithoutRoomIsNamed(t *testing.T) {
 	expectVerdict(t, f, Degraded, "disk space on storage-1: storage-4 leaves", "enlarge its disk")
 }
 
+func TestMigrationThatWaitsForTransactionsIsNamed(t *testing.T) {
+	m := coord.MigrationState{Migration: coord.Migration{Kind: coord.MigrationRemove, Node: "storage-4"}}
+	m.Waiting = "bring back the storage nodes"
+	f := cluster(4, func(f *Facts) { f.Postponed = []coord.MigrationState{m} })
+	expectVerdict(t, f, Degraded, "before earlier transactions end: storage-4 leaves", m.Waiting)
+}
+
 // machine responds as any node of a cluster, and counts the calls.
 type machine struct {
 	cluster string

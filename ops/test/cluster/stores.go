@@ -126,7 +126,8 @@ func (l metadataLink) SetTopology(ctx context.Context, step coord.TopologyStep) 
 		if err == nil {
 			err = l.store.SetTopology(ctx, step)
 		}
-		if err == nil && before.Epoch != step.Next.Epoch {
+		beginsOrEndsDrain := step.Next.Current() == nil && (before.DrainsPromises() || step.Next.DrainsPromises())
+		if err == nil && before.Epoch != step.Next.Epoch && !beginsOrEndsDrain {
 			l.route.cluster.storing(stepTo(&step.Next), l.route)
 		}
 		return err

@@ -36,6 +36,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/handoff", knowledge},
 		{"coord/internal/receipt", decisions},
 		{"coord/internal/prune", knowledge},
+		{"coord/internal/promises", knowledge},
 		{"coord/internal/rebalance", knowledge + " coord/internal/kv coord/internal/ownership coord/internal/prune"},
 		{"coord/internal/gc", knowledge + " coord/internal/prune coord/internal/receipt"},
 		{"coord/internal/horizon", knowledge},
