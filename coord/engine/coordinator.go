@@ -123,7 +123,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	sweeper := promises.New(state, promises.Options{
-		Recover: steps.Recover, Elected: func() bool { return c.lease.held() },
+		Recover: c.KV.Recover, Elected: func() bool { return c.lease.held() },
 	})
 	c.Members = rebalance.New(state, c.KV, state.Catalog(), rebalance.Options{
 		Checkpoints: o.Metadata, Promises: sweeper,

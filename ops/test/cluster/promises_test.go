@@ -32,7 +32,9 @@ func abandonRound(c *cluster.Cluster, promised ...string) abandoned {
 
 // accept gives the round's versions to some nodes.
 func (r abandoned) accept(nodes ...string) {
-	r.send(coord.CallAcceptKeys, coord.Version{Head: r.ballot, Value: []byte("new")}, nodes)
+	version := coord.Version{Head: r.ballot, Value: []byte("new")}
+	version.History = new(coord.Head).Changed(r.ballot.Ballot(), 0)
+	r.send(coord.CallAcceptKeys, version, nodes)
 }
 
 func (r abandoned) send(kind coord.CallKind, version coord.Version, nodes []string) {
