@@ -57,6 +57,16 @@ func (w *Writer) transactions(s coord.TransactionStats) {
 	total.sample("", s.NotApplied, `outcome="not_applied"`)
 	total.sample("", s.InDoubt, `outcome="in_doubt"`)
 
+	paths := w.family("coordinator_transaction_paths_total", "counter",
+		"Successful transactions that may write: those in one round, and those with locks by their reason.")
+	for path, count := range s.Paths {
+		paths.sample("", count, `path="`+coord.CommitPath(path).String()+`"`)
+	}
+	recoveries := w.family("coordinator_transaction_recoveries_total", "counter",
+		"Recoveries of transactions that were interrupted while they committed in one round.")
+	recoveries.sample("", s.Recoveries, `result="succeeded"`)
+	recoveries.sample("", s.FailedRecoveries, `result="failed"`)
+
 	w.Gauge("coordinator_transactions_queued",
 		"Transactions that wait in this coordinator for their keys or for a group.", float64(s.Queued))
 	w.Counter("coordinator_transaction_commits_total",
