@@ -40,6 +40,7 @@ type RoundPlacer struct {
 
 // SharesReplicas implements protocol.Placer.
 func (p *RoundPlacer) SharesReplicas(token ring.Token) bool {
-	v, rf := p.View, p.ReplicationFactor
+	v := p.View
+	rf := p.ReplicationFactor
 	return v.Migration == nil && (token == p.Token || v.ReplicaSetOf(token, rf) == v.ReplicaSetOf(p.Token, rf))
 }

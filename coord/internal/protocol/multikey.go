@@ -53,7 +53,7 @@ const (
 // will have none.
 type MultiKeyResult struct {
 	Committed bool
-	Change    coord.ChangeID // Change is the version of every key that the commit has changed, or zero if there is none.
+	Change    coord.ChangeID // Change is the version of every key that the commit has changed, if any.
 
 	// Obstacle is why the round has not committed, unless the caller has released it.
 	Obstacle coord.CommitPath

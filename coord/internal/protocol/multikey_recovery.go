@@ -146,7 +146,7 @@ func (r *keysRound) demandOfOverdue() (above int64, ok bool) {
 func (m *MultiKey) proposeFound(now Instant, fx *Effects) {
 	r := &m.round
 	proposal := slices.Clone(m.keys)
-	needed, large := false, false
+	var needed, large bool
 	for k := range proposal {
 		// A majority that agrees is not enough: another replica may hold a transaction's version, which must be beaten.
 		// But if all replicas agree and have promised, there is no other version, and none can arrive.

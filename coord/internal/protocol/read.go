@@ -478,7 +478,8 @@ func (r *Read) fetchFrom(i int, fx *Effects) {
 
 // fetchReply processes replica i's response to a fetch. The replica may have received a higher version meanwhile.
 func (r *Read) fetchReply(i int, resp *Response, now Instant, fx *Effects) {
-	held, err := resp.Held, resp.Err
+	held := resp.Held
+	err := resp.Err
 	if err == nil && held.Compare(&r.best.Head) < 0 {
 		err = fmt.Errorf("%w: it responded with an older version than before", coord.ErrReplicaUnavailable)
 	}

@@ -349,7 +349,7 @@ func (n *nextGroup) admit(tx *member) bool {
 	return false // A group with keys on different replicas would need locks.
 }
 
-// startSoon makes sure that one more group is started in each lane after gatherTrips round trips. The caller holds q.mu.
+// startSoon makes sure that each lane starts one more group after gatherTrips round trips. The caller holds q.mu.
 func (q *queue) startSoon() {
 	if q.timer != nil {
 		return

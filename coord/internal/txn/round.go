@@ -95,13 +95,15 @@ func (g *group) runRound() error {
 
 	var d *decision
 	var totals commitTotals
-	phase, began := "prepare", time.Now()
+	phase := "prepare"
+	began := time.Now()
 	result, err := g.m.store.RunRound(g.queue.ctx, g.tenant, names, g.rounds.above,
 		func(found []coord.State, now time.Time) (map[string]coord.Mutation, bool) {
 			g.took.check = time.Since(began)
 			g.tracePhase(phase, began, nil)
 			d = g.decideInRound(found, now)
-			phase, began = "accept", time.Now()
+			phase = "accept"
+			began = time.Now()
 			if d == nil {
 				return nil, false
 			}
