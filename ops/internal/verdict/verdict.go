@@ -65,7 +65,7 @@ type Facts struct {
 	ZoneRisks    []ZoneRisk
 	Outsiders    []Outsider
 	Overdue      map[string][]string    // Overdue has, by coordinator, the nodes that have waited for it in vain.
-	Postponed    []coord.MigrationState // Postponed are the pending migrations that wait for disk space or for transactions.
+	Postponed    []coord.MigrationState // Postponed are the pending migrations that wait for space or transactions.
 }
 
 // Store returns the display name of a store that the process depends on, such as "Redis (idempotency store)".

@@ -117,6 +117,9 @@ const (
 	OverwriteNotLogged
 	EvictedIsAbsent
 	MinorityIsCopied
+	NoDrain
+	DrainsFew
+	CutsPromised
 	NoHold
 	CountsLate
 	CountsExpired
