@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -58,6 +59,12 @@ func (x *Executor) Recoveries() (succeeded, failed uint64) {
 // are sorted and distinct, and there is at least one. Recover takes at most the write timeout, and fails during a
 // migration. If ctx ends, the recovery stops and leaves its promises to the next one. The tenant pays nothing.
 func (x *Executor) Recover(ctx context.Context, v *cluster.View, t *coord.Tenant, keys []coord.RoundKey) error {
+	// The replication factor of such a tenant is a guess. A majority of the wrong nodes may lack acknowledged writes,
+	// and the recovery would replace those by what it finds.
+	if t.Unrecorded {
+		return fmt.Errorf("%w: the metadata store has no record of it, so its replicas are unknown",
+			coord.ErrTenantNotFound)
+	}
 	if err := x.begin(ctx); err != nil {
 		return err
 	}
