@@ -350,6 +350,7 @@ func (c *Cluster) SetSkew(skew time.Duration) {
 func (c *Cluster) Heal() {
 	c.Logf("heal")
 	c.SetLoss(0)
+	c.SetLostReleases(0)
 	c.SetLateResponses(0)
 	c.SetDelay(0)
 	c.Reconnect()

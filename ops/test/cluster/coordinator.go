@@ -26,8 +26,7 @@ type Coordinator struct {
 	routes  sync.Map                           // *Route by node id
 	running atomic.Pointer[coordinatorProcess] // nil while the coordinator is down
 	kept    atomic.Pointer[coord.Topology]     // kept is the last topology in the data directory.
-	// Commits and Grouped add up coord.TransactionStats of the processes that have stopped.
-	Commits, Grouped uint64
+	earlier Commits                            // earlier adds up the processes that have stopped.
 }
 
 type coordinatorProcess struct {
@@ -188,9 +187,7 @@ func (co *Coordinator) stop(how string, before func(*process)) {
 	}
 	p.kill()
 	p.calls.Wait()
-	stats := p.engine.Counters().Transactions
-	co.Commits = co.Commits + stats.Commits
-	co.Grouped = co.Grouped + stats.Grouped
+	co.earlier.Add(commitsOf(p.engine.Counters().Transactions))
 }
 
 // SetSkew sets how far the coordinator's wall clock is ahead.

@@ -123,17 +123,22 @@ func (l *link) Do(call *coord.Call) {
 	sent.Round = cloneRound(call.Round)
 	sent.Owned = true
 	sent.Caller = done
-	l.route.cluster.network.workers.start(func() {
+	net := &l.route.cluster.network
+	net.workers.start(func() {
 		ctx := context.Background()
 		if !sent.Deadline.IsZero() {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithDeadline(ctx, sent.Deadline)
 			defer cancel()
 		}
-		got, err := exchange(ctx, l, access{}, func(_ context.Context, r coord.Replica) (*coord.Call, error) {
-			r.Do(&sent)
-			<-done
-			return &sent, sent.Err
+		var got *coord.Call
+		err := net.carryCall(ctx, l, call, func() (err error) {
+			got, err = exchange(ctx, l, access{}, func(_ context.Context, r coord.Replica) (*coord.Call, error) {
+				r.Do(&sent)
+				<-done
+				return &sent, sent.Err
+			})
+			return err
 		})
 		if got != nil {
 			call.Held = got.Held

@@ -94,6 +94,10 @@ type network struct {
 	delay   atomic.Int64  // nanoseconds
 	late    atomic.Int64  // percent
 	workers *workers
+	// lostReleases is the percentage of SetLostReleases.
+	lostReleases atomic.Int64
+	// stopped is the round for which StopRound waits, or nil.
+	stopped atomic.Pointer[StoppedRound]
 	// cut is the cut of the network that waits for a step of a migration, or nil.
 	cut      atomic.Pointer[plannedCut]
 	releases sync.Map // releases has, by snapshot id, the Cluster.Now at which the first Release was sent.

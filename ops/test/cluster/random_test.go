@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -31,42 +30,31 @@ const maxSkew = 90 * time.Second
 
 func TestRandomFaults(t *testing.T) {
 	if *onlyTransactions {
-		eachSeed(t, cluster.Ranges())
+		eachRun(t, mostlyTogether, cluster.Ranges(), cluster.LoneTransactions())
 		return
 	}
-	eachSeed(t, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
+	eachRun(t, mostlyTogether, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
 		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants(),
-		cluster.Inserts(1))
+		cluster.Inserts(1), cluster.LoneTransactions())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
-	var commits, grouped atomic.Uint64
-	t.Cleanup(func() {
-		t.Logf("%d of %d commits had more than one transaction", grouped.Load(), commits.Load())
-		if commits.Load() >= 2000 && 2*grouped.Load() <= commits.Load() {
-			t.Error("invalid runs: most commits must have more than one transaction")
-		}
-	})
-	count := func(c *cluster.Cluster) func() {
-		return func() {
-			for _, co := range c.Coordinators {
-				co.Crash()
-				commits.Add(co.Commits)
-				grouped.Add(co.Grouped)
-			}
-		}
-	}
-	workloads := []cluster.Workload{cluster.Transactions(2), cluster.Transfers(2, 4)}
+	workloads := []cluster.Workload{cluster.Transactions(2), cluster.Transfers(2, 4), cluster.LoneTransactions()}
 	if !*onlyTransactions {
 		workloads = append(workloads, sometimes(cluster.Watch()), cluster.Backups())
 	}
-	eachSeed(t, append(workloads, count)...)
+	totals := eachRun(t, mostlyTogether, workloads...)
+	t.Cleanup(func() {
+		if totals.All >= 2000 && 5*totals.Grouped <= totals.All {
+			t.Error("invalid runs: a fifth of the commits must have more than one transaction")
+		}
+	})
 }
 
 // TestRandomFaultsWithPartitions has more nodes than a partition has replicas. Half of the runs partition by tag.
 func TestRandomFaultsWithPartitions(t *testing.T) {
 	eachRun(t, withPartitions, cluster.Tags(), cluster.Listings(18), cluster.Ranges(), cluster.Registers(2, 9),
-		cluster.Watch(), sometimes(cluster.Backups()), cluster.Inserts(3))
+		cluster.Watch(), sometimes(cluster.Backups()), cluster.Inserts(3), cluster.LoneTransactions())
 }
 
 func withPartitions(run *randomRun) {
@@ -97,14 +85,13 @@ type randomRun struct {
 	fewestNodes      int // fewestNodes is the number of members from which none is removed.
 	restartsInOutage bool
 	lateAttempts     bool // lateAttempts ends the run with Cluster.VerifyLateAttempts.
+	together         bool // together is set if all keys have the same replicas at first.
+	strikes          bool // strikes adds faults that are aimed at multi-key rounds.
 }
 
-func eachSeed(t *testing.T, workloads ...cluster.Workload) {
-	eachRun(t, func(*randomRun) {}, workloads...)
-}
-
-// eachRun is like eachSeed, but lets adjust change each run.
-func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workload) {
+// eachRun starts a run for each seed, after adjust has changed it. The totals are complete when the test cleans up.
+func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workload) *commitTotals {
+	totals := countCommits(t)
 	for i := range uint64(*runs) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -114,9 +101,14 @@ func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workloa
 			t.Parallel()
 			run := newRandomRun(seed)
 			adjust(run)
-			cluster.Run(t, run.Config, randomFaults(run, workloads))
+			run.strikes = true
+			cluster.Run(t, run.Config, func(c *cluster.Cluster) {
+				randomFaults(run, workloads)(c)
+				totals.addRun(c.Commits())
+			})
 		})
 	}
+	return totals
 }
 
 func newRandomRun(seed uint64) *randomRun {
@@ -148,7 +140,10 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 	seed := run.Seed
 	return func(c *cluster.Cluster) {
 		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2)), slips: rand.New(rand.NewPCG(seed, 3))}
+		n.aims = rand.New(rand.NewPCG(seed, 7))
 		n.fewestNodes = run.fewestNodes
+		n.together = run.together
+		n.strikes = run.strikes
 		c.Start(workloads...)
 		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
 		enough := func() bool {
@@ -159,11 +154,13 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 		for round := 0; round < run.rounds || (round < 2*run.rounds && !enough()); round++ {
 			n.pause(time.Second)
 			if round == 1 && run.BeforeUpgrade {
+				expect(c, "commits in one round before the upgrade", c.Commits().Paths[coord.PathOneRound], 0)
 				c.FinishUpgrade()
 				// In a tenant that is one partition, only the replicas of that partition can be given keys.
 				oneOf(n, replicasOf(c, "pad0")...).InterruptRebuild()
 			}
 			n.misconfigure()
+			n.strikeRound() // The change of the topology then meets the promises.
 			await := n.changeTopology()
 			if n.rand.IntN(2) == 0 {
 				n.cutMigration()
@@ -172,6 +169,9 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 			for range 1 + n.rand.IntN(3) {
 				n.injectFault()
 				n.dumps = append(n.dumps, c.DumpMetadata())
+				if n.together && n.aims.IntN(2) == 0 {
+					n.strikeRound()
+				}
 				n.pause(time.Second)
 			}
 			if run.restartsInOutage {
@@ -187,6 +187,13 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 		if succeeded, failed := c.Requests(); succeeded < minSucceeded {
 			c.Errorf("invalid run: only %d requests succeeded, and %d failed", succeeded, failed)
 		}
+
+		// The last transactions leave promises that no request meets.
+		c.SetLostReleases(50)
+		n.strikeRound()
+		c.Stop()
+		c.Heal()
+		c.CheckPromisesEnd()
 		c.Verify()
 		if run.lateAttempts {
 			c.VerifyLateAttempts(seed%3 > 0)
@@ -200,10 +207,12 @@ type nemesis struct {
 	c     *cluster.Cluster
 	rand  *rand.Rand
 	slips *rand.Rand     // slips chooses the mistakes of operators.
+	aims  *rand.Rand     // aims chooses the faults that are aimed at multi-key rounds.
 	dumps []cluster.Dump // of the metadata store, at earlier moments
 	// reverted is the topology that the metadata store had when it last went back.
-	reverted    coord.Topology
-	fewestNodes int
+	reverted          coord.Topology
+	fewestNodes       int
+	together, strikes bool // These are the fields of randomRun.
 }
 
 func oneOf[T any](n *nemesis, from ...T) T { return from[n.rand.IntN(len(from))] }
@@ -224,6 +233,7 @@ func (n *nemesis) injectFault() {
 		func() { co.Metadata.Set(reach) },
 		func() { co.Idempotency.Set(reach) },
 		func() { c.SetLoss(10) },
+		func() { c.SetLostReleases(30) },
 		func() { c.SetDelay(30 * time.Millisecond) },
 		func() { c.SetLateResponses(10) },
 		func() { node.SetSkew(skew) },
@@ -336,6 +346,10 @@ func (n *nemesis) changeTopology() (await func()) {
 	spare := len(members) > max(tenant.ReplicationFactor, n.fewestNodes)
 	var submit func() coord.Migration
 	switch kind := n.rand.IntN(8); {
+	case n.together && n.aims.IntN(3) == 0:
+		return func() {} // During a migration, the faults would meet no multi-key round.
+	case tenant.ReplicationFactor == 1 && (kind == 1 || kind > 3):
+		return func() {} // The only copy would be lost.
 	case kind == 0 && spare:
 		submit = func() coord.Migration { return c.Remove(node, coord.Removal{}) }
 	case kind == 1 && spare:
@@ -347,6 +361,9 @@ func (n *nemesis) changeTopology() (await func()) {
 		submit = func() coord.Migration { return c.Add(node) }
 	case kind == 3:
 		factor := 2 + n.rand.IntN(min(len(members), 5)-1)
+		if n.together && factor%2 == 0 && n.aims.IntN(3) > 0 {
+			factor--
+		}
 		submit = func() coord.Migration { return c.Resize(factor) }
 	case kind == 4:
 		node.LoseDisk()

@@ -9,6 +9,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -239,8 +240,9 @@ type jointOperation struct {
 }
 
 func (o jointOperation) String() string {
-	return fmt.Sprintf("expected=%q written=%q deleted=%+v found=%q %v",
+	text := fmt.Sprintf("expected=%q written=%q deleted=%+v found=%q %v",
 		o.expected, o.written, o.deleted, o.found, o.attempt)
+	return strings.ReplaceAll(text, padding, "...")
 }
 
 // Transactions runs transactions, some with ranges, plain reads and writes, and compare-and-swaps on the same keys.
@@ -261,6 +263,23 @@ func Transactions(clients int) Workload {
 					maps.Copy(latest, o.found)
 					maps.Copy(latest, o.written)
 				})
+			})
+		}
+	})
+}
+
+// LoneTransactions is like Transactions, but each of two clients sends one request at a time. So the transactions do
+// not share a commit, and meet each other and the plain writes at the replicas.
+func LoneTransactions() Workload {
+	return jointly("lone/", func(c *Cluster, names []string, record func(jointOperation)) {
+		versions := new(sync.Map)
+		for range 2 {
+			known := Values{}
+			c.Client(400*time.Millisecond, func() {
+				o := c.operateJointly(c.Rand.IntN(len(c.Coordinators)), names, known, versions)
+				record(o)
+				maps.Copy(known, o.found)
+				maps.Copy(known, o.written)
 			})
 		}
 	})
@@ -319,8 +338,11 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 		keys = append(keys, names[i])
 	}
 	value := func() string {
-		if c.Rand.IntN(8) == 0 {
+		switch n := c.Rand.IntN(80); {
+		case n < 10:
 			return ""
+		case n == 10:
+			return c.uniqueID() + padding // This value needs locks, and a recovery must fetch it.
 		}
 		return c.uniqueID()
 	}
@@ -357,6 +379,9 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 	if c.Rand.IntN(5) == 0 {
 		req.Versions = req.Reads
 	}
+	if c.Rand.IntN(5) == 0 {
+		req = withExpiry(req)
+	}
 	o.found, o.attempt = c.transact(coordinator, withVersions(c, req, o.expected, versions))
 	for _, key := range req.Versions {
 		value := o.found[key]
@@ -369,6 +394,28 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 		}
 	}
 	return o
+}
+
+// withExpiry makes a Transaction write values that outlast the run, and delete keys with values that have expired
+// long ago. Both times are further from the present than any skew of a clock.
+func withExpiry(req coord.TransactionRequest) coord.TransactionRequest {
+	const far = 24 * time.Hour
+	run := req.Run
+	now := time.Now()
+	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+		changes, response, err := run(view)
+		for key, change := range changes {
+			change.Expires = now.Add(far).UnixNano()
+			if change.Kind == coord.MutationDelete {
+				change.Kind = coord.MutationSet
+				change.Value = []byte("expired")
+				change.Expires = now.Add(-far).UnixNano()
+			}
+			changes[key] = change
+		}
+		return changes, response, err
+	}
+	return req
 }
 
 // versionOf precedes a key in a response, where the key's version is revealed.

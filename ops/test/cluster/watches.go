@@ -150,6 +150,24 @@ func (c *Cluster) writeBeacon(key string) {
 	set("new", expires.UnixNano(), func(found coord.State) bool { return found.Change == coord.ChangeID{} })
 	if c.Rand.IntN(2) == 0 {
 		time.Sleep(time.Until(expires) - upTo(c.Rand, 50*time.Millisecond))
+		if c.Rand.IntN(2) == 0 {
+			c.renewInTransaction(key, expires)
+			return
+		}
 		set("renewed", 0, func(found coord.State) bool { return found.Exists && time.Now().Before(expires) })
 	}
+}
+
+// renewInTransaction removes the expiry of a beacon, unless that time has come.
+func (c *Cluster) renewInTransaction(key string, expires time.Time) {
+	req := Transaction([]string{key + "/absent"}, []string{key}, func(found Values) Values {
+		if found[key] == "" || !time.Now().Before(expires) {
+			return nil
+		}
+		return Values{key: "renewed"}
+	})
+	c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
+		_, err := e.Transactions.Transact(ctx, req)
+		return err
+	})
 }
