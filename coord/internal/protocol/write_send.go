@@ -201,7 +201,9 @@ func (w *Write) beginPaxos(above int64, now Instant, fx *Effects) {
 		chooser:     w,
 		deadline:    w.deadline,
 		roundTrip:   w.hedgeAfter,
-		above:       above,
+		// A multi-key promise rejects even a version above its ballot. A proposal below the version would let a stray
+		// copy of that version take effect a second time.
+		above: max(above, w.version.Timestamp),
 		// The competing change may have built on the version already. Writing it again would then undo that change.
 		attempts: []coord.Head{w.version.Head},
 	}
