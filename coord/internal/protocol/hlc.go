@@ -94,30 +94,58 @@ func (h *HLC) issue(
 }
 
 // issueForKeys returns the ballot of a multi-key round, above the timestamp seen, and the intent as issue does.
-func (h *HLC) issueForKeys(tenant string, keys []coord.RoundKey, seen int64) (coord.Ballot, coord.Intent) {
-	wall := h.wall().UnixNano()
-	if !h.farAhead(seen, wall) {
-		shard := &h.shards[keys[0].Token%hlcShards] // The lock of any shard keeps Reincarnate out.
-		shard.mu.Lock()
-		defer shard.mu.Unlock()
-		return coord.Ballot{Timestamp: h.tick(wall, seen), Writer: h.writer}, coord.IntentWrite
+//
+// The ballot also exceeds what was issued for each key, and so spreads one key's timestamp from a broken clock to the
+// other keys. Unless spreads is set, issueForKeys reports false instead.
+func (h *HLC) issueForKeys(
+	tenant string, keys []coord.RoundKey, seen int64, spreads bool,
+) (_ coord.Ballot, _ coord.Intent, ok bool) {
+	for spreads || !h.farAhead(seen, h.wall().UnixNano()) {
+		ballot, intent := h.draw(keys[0].Token, seen)
+		if seen, ok = h.claim(tenant, keys, ballot); ok {
+			return ballot, intent, true
+		}
 	}
+	return coord.Ballot{}, 0, false
+}
 
-	// Timestamps far ahead of the clock are unique only for one key, so every key must issue the same one.
-	for {
-		first, intent := h.issue(keys[0].Token, tenant, keys[0].Key, seen, nil, false)
-		seen = first.Timestamp
-		same := true
-		for _, k := range keys[1:] {
-			other, _ := h.issue(k.Token, tenant, k.Key, first.Timestamp-1, nil, false)
-			seen = max(seen, other.Timestamp)
-			same = same && other.Ballot() == first.Ballot()
+// draw returns a ballot above the timestamp seen. It may have been issued for some key already.
+func (h *HLC) draw(token ring.Token, seen int64) (coord.Ballot, coord.Intent) {
+	shard := &h.shards[token%hlcShards]
+	shard.mu.Lock()
+	defer shard.mu.Unlock()
+	timestamp, intent := h.nextTimestamp(shard, seen, 0)
+	return coord.Ballot{Timestamp: timestamp, Writer: h.writer}, intent
+}
+
+// claim records a ballot as issued for all keys. If it is not new for one of them, claim reports false, and returns
+// the timestamp that another ballot must exceed.
+func (h *HLC) claim(tenant string, keys []coord.RoundKey, ballot coord.Ballot) (above int64, ok bool) {
+	farAhead := h.farAhead(ballot.Timestamp, h.wall().UnixNano())
+	for i := range keys {
+		token := keys[i].Token
+		name := h.name(tenant, keys[i].Key)
+		shard := &h.shards[token%hlcShards]
+
+		shard.mu.Lock()
+		entry := shard.find(token, name)
+		above = entry.last
+		if farAhead {
+			above = max(above, shard.forgotten) // The shard may have evicted this very timestamp of the key.
 		}
-		// If the clock has caught up meanwhile, the first timestamp is an ordinary one, and unique for all keys.
-		if same || !h.farAhead(first.Timestamp-1, h.wall().UnixNano()) {
-			return first.Ballot(), intent
+		// After Reincarnate, the shard no longer knows what the ballot's writer has issued.
+		ok = above < ballot.Timestamp && h.writer == ballot.Writer
+		if ok {
+			entry.last = ballot.Timestamp
+			shard.recent[token] = entry
+		}
+		shard.mu.Unlock()
+
+		if !ok {
+			return max(above, ballot.Timestamp), false
 		}
 	}
+	return 0, true
 }
 
 // nextTimestamp returns a timestamp for a key of the locked shard, above the highest that was seen on replicas and

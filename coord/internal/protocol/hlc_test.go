@@ -140,3 +140,30 @@ func BenchmarkIssue(b *testing.B) {
 		})
 	}
 }
+
+// A timestamp that follows a broken clock is known only for its key, also once the wall clock has come near it.
+func TestHLCBallotIsNewForEveryKey(t *testing.T) {
+	wall := time.Unix(1_700_000_000, 0)
+	s := newTestHLC(func() time.Time { return wall })
+	keys := []coord.RoundKey{{Token: 1, Key: "a"}, {Token: 2, Key: "b"}}
+	seen := wall.Add(time.Hour).UnixNano()
+	written, _ := s.issue(2, "t", "b", seen, nil, false)
+
+	if ballot, _, ok := s.issueForKeys("t", keys, 0, false); ok {
+		t.Errorf("a transaction got the ballot %v beside the version %v", ballot, &written)
+	}
+	if other, _ := s.issue(1, "t", "a", 0, nil, false); other.Timestamp >= seen {
+		t.Errorf("the timestamp has spread to the version %v", &other)
+	}
+
+	wall = wall.Add(time.Hour - time.Second)
+	ballot, _, ok := s.issueForKeys("t", keys, seen, false)
+	if !ok || ballot.Timestamp <= written.Timestamp {
+		t.Errorf("got the ballot %v, %t after the version %v", ballot, ok, &written)
+	}
+
+	wall = wall.Add(-time.Hour)
+	if next, _ := s.issue(2, "t", "b", written.Timestamp, nil, false); next.Timestamp <= ballot.Timestamp {
+		t.Errorf("got the version %v after the ballot %v", &next, ballot)
+	}
+}

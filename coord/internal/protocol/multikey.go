@@ -87,11 +87,12 @@ func (m *MultiKey) Start(now Instant, fx *Effects) {
 	}
 
 	// One key's timestamp from a broken clock must not spread to the other keys.
-	if m.hlc.farAhead(m.above, m.hlc.wall().UnixNano()) {
+	ballot, intent, ok := m.hlc.issueForKeys(m.keyspace, m.keys, m.above, false)
+	if !ok {
 		m.giveUp(coord.PathClock, fx)
 		return
 	}
-	m.openRound()
+	m.openRound(ballot, intent)
 	// After its end, replicas may have dropped a stamped key, so that a retry would pass for a new request.
 	if m.fenced() {
 		m.giveUp(coord.PathClock, fx)

@@ -62,7 +62,9 @@ func (m *MultiKey) beginRecoveryRound(now Instant, fx *Effects) {
 		return
 	}
 
-	m.openRound()
+	// A recovery has no other way to go, even if one of its keys has a timestamp from a broken clock.
+	ballot, intent, _ := m.hlc.issueForKeys(m.keyspace, m.keys, m.above+int64(m.recovery.lead), true)
+	m.openRound(ballot, intent)
 	m.resumeAt = now.Add(m.hold)
 	if m.round.prepares.tally.verdict() == lost {
 		m.loseRecoveryRound(&m.round.prepares, now, fx)

@@ -33,8 +33,7 @@ type keysRound struct {
 }
 
 // openRound begins a round for m.keys, with a new ballot.
-func (m *MultiKey) openRound() {
-	ballot, intent := m.hlc.issueForKeys(m.keyspace, m.keys, m.above+int64(m.recovery.lead))
+func (m *MultiKey) openRound(ballot coord.Ballot, intent coord.Intent) {
 	if m.first == 0 {
 		m.first = ballot.Timestamp
 	}
