@@ -20,6 +20,7 @@ type Snapshot struct {
 	// Ballot is the ballot of the latest Paxos round, or zero if there was no round.
 	Ballot         coord.Ballot
 	ProposerFailed bool
+	Keys           []coord.RoundKey // Keys are the keys of a multi-key operation.
 	// Proposed contains the requests of an update whose latest round proposes a change. Results contains the results
 	// that these requests get if the proposal is accepted.
 	Proposed []*UpdateRequest
@@ -59,4 +60,9 @@ func (u *Update) Snapshot() Snapshot {
 		s.Results = u.results
 	}
 	return s
+}
+
+// Snapshot returns the state of the transaction or recovery.
+func (m *MultiKey) Snapshot() Snapshot {
+	return Snapshot{Ballot: m.round.ballot.Ballot(), ProposerFailed: m.err != nil, Keys: m.keys}
 }

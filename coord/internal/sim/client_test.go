@@ -24,6 +24,9 @@ const (
 	requestRemove  // if the key has a value
 	requestLease   // the key is a lease: acquire or renew it
 	requestRelease // the key is a lease: release it
+	// Multi-key rounds:
+	requestCheck   // a transaction only reads the key
+	requestRecover // the simulator's own recovery
 )
 
 // simRequest is something that a client wants done once: one write, delete or
@@ -64,18 +67,28 @@ type simRequest struct {
 	late     bool    // a write at level one that missed a version acknowledged before
 	saw      *record // the version that a read returned, or nil
 	observed int64   // when the first quorum read that returned it ended; 0: none
+
+	// The following fields are for a request that is one key's part of a transaction.
+	transaction *simTransaction
+	found       coord.State
+	foundAt     int64 // the tick at which the function ran
+	proposal    *record
 }
 
 func (r *simRequest) String() string {
 	what := "read"
 	switch r.kind {
 	case requestPut:
-		what = fmt.Sprintf("put %s", r.value)
+		what = fmt.Sprintf("put %.20s", r.value)
 	case requestDelete:
 		what = fmt.Sprintf("delete #%d", r.id)
-	case requestCreate, requestReplace, requestUpdate, requestRemove, requestLease, requestRelease:
-		what = fmt.Sprintf("%s #%d",
-			[...]string{"create", "replace", "update", "remove", "lease", "release"}[r.kind-requestCreate], r.id)
+	case requestGet:
+	default:
+		names := [...]string{"create", "replace", "update", "remove", "lease", "release", "check", "recover"}
+		what = fmt.Sprintf("%s #%d", names[r.kind-requestCreate], r.id)
+	}
+	if r.transaction != nil {
+		what += fmt.Sprintf(" in a transaction on %d keys", len(r.transaction.parts))
 	}
 	if r.idempotencyKey != "" {
 		what += " id=" + r.idempotencyKey
@@ -183,7 +196,13 @@ func (r *simRequest) attemptOK() {
 }
 
 // cutOff ends an attempt whose result the client never learns.
-func (r *simRequest) cutOff() { r.attemptFailed(coord.InDoubt, false) }
+func (r *simRequest) cutOff() {
+	if r.transaction != nil {
+		r.transaction.cutOff()
+		return
+	}
+	r.attemptFailed(coord.InDoubt, false)
+}
 
 func (r *simRequest) attemptFailed(outcome coord.Outcome, final bool) {
 	s := r.s
@@ -288,7 +307,7 @@ func (c *simClient) next(last *simRequest) {
 // request makes a new request.
 func (c *simClient) request() {
 	s := c.s
-	if s.asked >= s.swarm.operations || len(s.requests) >= maxSimRequests {
+	if s.asked >= s.swarm.operations || len(s.requests) >= maxSimRequests-requestsAfterwards {
 		s.idle++
 		return
 	}
@@ -302,6 +321,9 @@ func (c *simClient) request() {
 		return
 	}
 	k := s.keys[s.IntN(len(s.keys))]
+	if s.chance(s.swarm.transactions) && c.transact(at, k) {
+		return
+	}
 	r := s.newRequest(k, c)
 	r.level = s.level()
 	switch {
@@ -339,6 +361,9 @@ func (c *simClient) prepareWrite(r *simRequest) {
 	s := c.s
 	if r.kind == requestPut {
 		r.value = append(strconv.AppendInt(append(r.value, '#'), int64(r.id), 10), "="+r.key.name...)
+		if s.chance(s.swarm.large) {
+			r.value = append(r.value, make([]byte, coord.ShortValueBytes)...)
+		}
 	}
 	if s.swarm.ttls > 0 && r.kind == requestPut && s.chance(s.swarm.ttls) {
 		r.ttl = s.ttl()

@@ -24,7 +24,9 @@ type sim struct {
 	records        simIdempotency
 	storeDownUntil protocol.Instant
 	metadata       simMetadata
-	epochs         []*simEpoch       // by epoch
+	epochs         []*simEpoch // by epoch, from firstEpoch on
+	firstEpoch     uint64
+	awaitsDrain    *coord.Migration  // the change that follows the draining epoch
 	placement      cluster.Placement // scratch
 	agreed         int64             // maximum number that a replica has stored for its promises
 	clients        []*simClient
@@ -57,6 +59,7 @@ type simFigures struct {
 	expiredHints int64
 	unfinished   int64 // proposals and hints that were left to the comparison of replicas
 	updates      int64 // that have succeeded
+	rounds       roundCounts
 }
 
 func (f *simFigures) add(x *simFigures) {
@@ -69,6 +72,7 @@ func (f *simFigures) add(x *simFigures) {
 	f.expiredHints += x.expiredHints
 	f.unfinished += x.unfinished
 	f.updates += x.updates
+	f.rounds.add(&x.rounds)
 }
 
 // newSim creates the cluster of a seed. Direct, if not nil, changes the
@@ -81,6 +85,9 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	if seed%5 == 0 {
 		s.swarm.zones = 3
 	}
+	if direct == nil && seed%7 >= 1 && seed%7 <= 3 {
+		s.swarm.enableTransactions(s.dice)
+	}
 	if direct != nil {
 		s.swarm.leases = false
 		s.swarm.zones = 0
@@ -90,7 +97,11 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	s.records = simIdempotency{
 		&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime, direct == nil && seed%2 == 1,
 	}
-	t := coord.Topology{Version: 1, Epoch: 1}
+	s.firstEpoch = 1
+	if w.transactions > 0 {
+		s.firstEpoch = coord.ClusterVersion5.FirstEpoch()
+	}
+	t := coord.Topology{Version: 1, Epoch: s.firstEpoch}
 	for i := range w.nodes {
 		id := "n" + strconv.Itoa(i+1)
 		t.Nodes = append(t.Nodes, coord.StorageNode{
@@ -105,7 +116,6 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		})
 	}
 	s.metadata.topology = t
-	s.epochs = make([]*simEpoch, 1)
 	s.newEpoch()
 	for i := range w.keys {
 		tenant := i % len(w.tenants)
@@ -114,6 +124,9 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 			key:     "k" + strconv.Itoa(i/len(w.tenants)), // tenants use the same keys
 			records: map[identity]*record{}, changes: map[coord.ChangeID]*simChange{},
 			updaters: map[*protocol.UpdateRequest]*simRequest{}, owned: make([]bool, maxSimNodes),
+		}
+		if w.transactions > 0 && i != tenant {
+			k.key = s.nameBeside(s.keys[tenant])
 		}
 		k.name = k.tenant + "/" + k.key
 		k.token = ring.Partitioner{Tenant: k.tenant}.Token(k.key)
@@ -138,6 +151,7 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	s.repeat(w.churn, s.changeTopology)
 	s.repeat(w.churn/8, s.advanceChange)
 	s.repeat(w.collect, s.forgetTombstone)
+	s.repeat(w.sweep, func() { s.sweep(s.nodes[s.IntN(len(s.nodes))]) })
 	for k := firstTimedFault; k < faultKinds; k++ {
 		s.repeat(w.every[k], func() {
 			if s.inject(k) {
@@ -199,7 +213,8 @@ func (s *sim) run() {
 			s.violate(nil, "engine", "the run does not end")
 		}
 	}
-	s.figures.operations = int64(s.asked)
+	// A round that is refused is no operation of its own: another round or an update follows it.
+	s.figures.operations = int64(s.asked) - s.figures.rounds[roundRefused]
 	if s.violation == nil {
 		s.converge()
 	}

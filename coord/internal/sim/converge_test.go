@@ -28,10 +28,13 @@ func (s *sim) converge() {
 			c.renew()
 		}
 	}
+	if s.swarm.transactions > 0 {
+		s.checkRecovered()
+	}
 	if s.figures.faults[faultCoordinatorCrash] == 0 && s.figures.expiredHints == 0 && s.figures.unfinished == 0 &&
-		s.swarm.churn == 0 {
+		s.swarm.churn == 0 && s.swarm.transactions == 0 {
 		// No coordinator has died with hints in memory, so hints must be
-		// enough.
+		// enough. A multi-key round leaves no hints for the keys that it only reads, or when it is refused.
 		s.checkConverged("after healing and the delivery of hints")
 	}
 	// Reads make the remaining replicas equal.

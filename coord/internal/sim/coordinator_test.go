@@ -27,21 +27,22 @@ type simCoordinator struct {
 	pausedUntil protocol.Instant
 	cutStore    protocol.Instant // the store cannot be reached until then
 
-	hlc       *protocol.HLC
-	env       protocol.Environment
-	queue     kv.Queue
-	updates   []*queuedUpdate // without a response
-	peers     []*cluster.Peer // by node
-	links     []*simLink      // by node
-	view      *cluster.View
-	tenants   []coord.Tenant // as last read
-	parked    []*simRequest  // waiting for a tenant or a newer ring
-	waiting   []simWait
-	following bool // it is loading a newer ring
-	deaf      bool // metadata does not notify it of changes
-	running   []*simAttempt
-	highest   int64   // highest reading of its clock in this incarnation
-	issued    []int64 // highest timestamp issued in this incarnation, by simKey.index
+	hlc        *protocol.HLC
+	env        protocol.Environment
+	queue      kv.Queue
+	updates    []*queuedUpdate // without a response
+	peers      []*cluster.Peer // by node
+	links      []*simLink      // by node
+	view       *cluster.View
+	tenants    []coord.Tenant // as last read
+	parked     []*simRequest  // waiting for a tenant or a newer ring
+	waiting    []simWait
+	following  bool // it is loading a newer ring
+	deaf       bool // metadata does not notify it of changes
+	running    []*simAttempt
+	recovering []bool  // by simKey.index: whether a recovery has begun with the key
+	highest    int64   // highest reading of its clock in this incarnation
+	issued     []int64 // highest timestamp issued in this incarnation, by simKey.index
 }
 
 // start begins a new process. It has only its id and what metadata stores.
@@ -55,6 +56,7 @@ func (c *simCoordinator) start() {
 	c.env = protocol.NewEnvironment(c.hlc, protocol.MaxHedges)
 	c.queue = kv.Queue{}
 	c.issued = make([]int64, len(s.keys))
+	c.recovering = make([]bool, len(s.keys))
 	c.links = nil
 	c.peers = nil
 	c.connect()
@@ -144,10 +146,11 @@ type simAttempt struct {
 	key               *simKey
 	level             coord.Level
 	reading           bool
-	machine           checkedMachine // write, read or update
+	machine           checkedMachine // write, read, update or that of multi
 	write             protocol.Write
 	read              protocol.Read
 	update            *protocol.Update // nil for a write or read
+	multi             *simMultiKey     // nil for an operation on one key
 	fx                protocol.Effects
 	wakeAt            protocol.Instant
 	deadline          protocol.Instant
@@ -179,11 +182,10 @@ type simAttempt struct {
 }
 
 // simSlots is the maximum number of calls of an attempt.
-const simSlots = 512
+const simSlots = 2048
 
-// begin starts an attempt at op on c, which must be up. It also returns the
-// attempt's generation, because the attempt may already have ended.
-func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simAttempt, uint32) {
+// newAttempt returns an attempt at op on c, whose state machine has its replicas but is not prepared.
+func (s *sim) newAttempt(c *simCoordinator, op *simRequest, level coord.Level, multi *simMultiKey) *simAttempt {
 	var a *simAttempt
 	if last := len(s.freeAttempts) - 1; last >= 0 {
 		a = s.freeAttempts[last]
@@ -200,7 +202,10 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	a.index = len(c.running)
 	c.running = append(c.running, a)
 	a.reading = op.kind == requestGet
+	a.multi = multi
 	switch {
+	case multi != nil:
+		a.machine = &multi.machine
 	case op.kind >= requestCreate:
 		a.update = new(protocol.Update)
 		a.machine = a.update
@@ -213,11 +218,18 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	a.committed = op.key.committed
 	a.deadline = s.now.Add(s.swarm.timeout)
 	a.place(c.view, &c.tenants[op.key.tenantIndex])
-	if targets := len(a.replicaPlan().Targets); targets > 0 && op.done == nil && s.strikes(faultPartialWrite) {
-		a.reaches = a.peers[s.IntN(targets)].Replica.(*simLink).n
-	}
 	if s.traced(a.key) {
 		s.note(a.key, "attempt %d on %s at %s, epoch %d: %s", a.serial, c.id, level, a.replicaPlan().Epoch, op)
+	}
+	return a
+}
+
+// begin starts an attempt at op on c, which must be up. It also returns the
+// attempt's generation, because the attempt may already have ended.
+func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simAttempt, uint32) {
+	a := s.newAttempt(c, op, level, nil)
+	if targets := len(a.replicaPlan().Targets); targets > 0 && op.done == nil && s.strikes(faultPartialWrite) {
+		a.reaches = a.peers[s.IntN(targets)].Replica.(*simLink).n
 	}
 	var attempt coord.AttemptID
 	binary.BigEndian.PutUint64(attempt[:], uint64(a.serial))
@@ -260,6 +272,9 @@ func (c *simCoordinator) backgroundRead(k *simKey, mode protocol.ReadMode, done 
 func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 	s := a.s
 	k := a.key
+	if a.multi != nil {
+		a.multi.placer = cluster.RoundPlacer{View: v, Token: k.token, ReplicationFactor: t.ReplicationFactor}
+	}
 	var down [protocol.MaxTargets]error
 	p := &s.placement
 	v.Place(p, t.Keyspace, k.token, t.ReplicationFactor)
@@ -296,8 +311,15 @@ func (a *simAttempt) dispatch() {
 		s.figures.unfinished++
 	}
 	a.key.newest = max(a.key.newest, state.Ballot.Timestamp)
-	if !a.reading && a.update == nil {
+	for _, named := range state.Keys {
+		k := s.keyNamed(a.key.tenant, named.Key)
+		k.newest = max(k.newest, state.Ballot.Timestamp)
+	}
+	if !a.reading && a.update == nil && a.multi == nil {
 		s.noteVersion(a)
+	}
+	if fx.Prepared {
+		a.prepared()
 	}
 	for target, hint := range fx.Hints(a.machine.Plan()) {
 		a.noteMissed(target, &hint)
@@ -343,7 +365,7 @@ func (a *simAttempt) send(send protocol.Send) {
 		epoch: a.replicaPlan().Epoch, heartbeat: a.heartbeat[send.Target],
 		kind: content.Kind, intent: content.Intent, hold: content.Hold, repeats: content.Repeats, phase: send.Phase,
 		target: send.Target,
-		learn:  content.Kind != coord.CallApply && !send.Hedge, sentAt: s.now, deadline: a.deadline,
+		learn:  isSample(content.Kind) && !send.Hedge, sentAt: s.now, deadline: a.deadline,
 	})
 	if a.slots == simSlots-1 {
 		s.violate(a.key, "engine", "attempt %d makes too many calls", a.serial)
@@ -353,8 +375,17 @@ func (a *simAttempt) send(send protocol.Send) {
 	a.slots++
 	a.outstanding++
 	call.version = content.Version
-	if content.Kind == coord.CallApply {
+	switch {
+	case content.Kind == coord.CallApply:
 		call.record = s.sending(a, send.Phase, &call.version, n)
+	case a.multi == nil:
+	case content.Kind == coord.CallRead:
+		s.figures.rounds[roundFetched]++
+		call.key = s.keyNamed(a.key.tenant, content.Key)
+	default:
+		call.key = s.keyNamed(a.key.tenant, content.Key)
+		call.keys = content.Round
+		call.multi = s.sendingRound(a, &content)
 	}
 	p.Sending(s.now)
 	if s.traced(a.key) {
@@ -362,6 +393,11 @@ func (a *simAttempt) send(send protocol.Send) {
 	}
 	call.depart()
 	a.releaseLate(send.Phase)
+}
+
+// isSample reports whether the latency of a kind of call decides when others are hedged.
+func isSample(kind coord.CallKind) bool {
+	return kind != coord.CallApply && kind != coord.CallAcceptKeys && kind != coord.CallReleaseKeys
 }
 
 // finish processes the response to a call.
@@ -398,6 +434,9 @@ func (c *simCoordinator) finish(call *simCall) {
 			s.note(a.key, "responded: %s: holds %s", call, s.name(&call.held.Head))
 		}
 	}
+	if s.swarm.transactions > 0 {
+		c.recoverIfOverdue(call)
+	}
 	newer := protocol.NewerEpoch(call.err)
 	switch {
 	case !a.replicaPlan().Counts(call.round, a.round):
@@ -405,7 +444,7 @@ func (c *simCoordinator) finish(call *simCall) {
 	case newer != 0 && !a.hasResponded():
 		a.outdate(newer)
 	default:
-		if call.phase == protocol.PhaseClocks && !a.machine.Snapshot().ClocksKnown && call.err == nil {
+		if call.phase == protocol.PhaseClocks && !a.write.Snapshot().ClocksKnown && call.err == nil {
 			a.seen = max(a.seen, call.held.Timestamp)
 		}
 		if a.reading && call.err == nil {
@@ -414,9 +453,13 @@ func (c *simCoordinator) finish(call *simCall) {
 		if call.phase == protocol.PhasePrepare {
 			a.heartbeat[call.target] = a.peers[call.target].NodeClock()
 		}
+		if call.kind == coord.CallPrepareKeys && call.err == nil {
+			call.multi.noteReports(call.reports)
+		}
 		a.machine.Reply(call.phase, int(call.target), protocol.Response{
 			Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.lowWaterMark,
 			Undecided: call.undecided, Err: call.err, Sent: call.version.Ballot(),
+			Promise: call.promise, Reports: call.reports, Key: call.key.key,
 		}, s.now, &a.fx)
 	}
 	s.freeCall(call)
@@ -425,6 +468,11 @@ func (c *simCoordinator) finish(call *simCall) {
 
 // finished passes the result to the simulator and the client.
 func (a *simAttempt) finished() {
+	if a.multi != nil {
+		a.left = true
+		a.finishedRound()
+		return
+	}
 	if a.update != nil {
 		a.left = true
 		a.finishedUpdate()
@@ -520,7 +568,7 @@ type simKey struct {
 	token       ring.Token
 	position    coord.Position
 	tenantIndex int
-	places      []*simPlaces // by epoch
+	places      []*simPlaces // as sim.epochs
 	owned       []bool       // by node: whether it was ever a replica
 
 	fenced       uint64           // the last joint epoch whose fence is complete
@@ -537,6 +585,9 @@ type simKey struct {
 	last      *simChange     // the last change that was collected
 	leased    bool           // only leases use the key
 	holds     []simHold      // by client, if leased
+
+	undecided []*simTransaction // those that may have promises for the key
+	chosen    []chosenVersion   // in ascending order
 }
 
 // err returns the error of a read or write that has responded.

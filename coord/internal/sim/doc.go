@@ -6,7 +6,13 @@
 // after every event, and Porcupine checks the clients' histories. "make planted"
 // shows that the simulator finds the bugs of testdata/planted.patch.
 //
+// In three of seven seeds, clients also commit transactions in multi-key rounds.
+// Their proposals often reach only a few replicas before the coordinator dies. The
+// oracle follows each round on the replicas, and so knows whether its transaction
+// has taken effect. Of a transaction with locks, the simulator has only the locks.
+//
 // The simulator runs no maintenance. It injects only the effects that the
-// protocol must tolerate: joint epochs, late deliveries and dropped tombstones.
-// Migrations, hinted handoff and garbage collection run in ops/test/cluster.
+// protocol must tolerate: draining and joint epochs, late deliveries, dropped
+// tombstones and sweeps of overdue promises. Migrations, hinted handoff and garbage
+// collection run in ops/test/cluster.
 package sim

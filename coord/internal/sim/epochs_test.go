@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
@@ -20,6 +21,9 @@ import (
 //
 // The simulator takes the first two steps atomically, because the protocol only
 // assumes them. Package rebalance implements them, and ops/test/cluster tests it.
+//
+// Where transactions commit in multi-key rounds, a draining epoch comes first. It
+// ends once as few replicas as possible have reported that they have no promise.
 
 // changeKind is a kind of topology change.
 type changeKind int
@@ -37,8 +41,15 @@ const (
 func (s *sim) changeTopology() {
 	t := &s.metadata.topology
 	kind := changeKind(s.weighted(s.swarm.changes[:]))
+	if m := s.awaitsDrain; m != nil {
+		if kind == changeCancel && mayCancel(m) {
+			s.awaitsDrain = nil
+			s.setTopology(topology.EndDrain(t), nil)
+		}
+		return
+	}
 	if m := t.Current(); m != nil {
-		if kind == changeCancel && m.Kind != coord.MigrationReplace && !m.Force {
+		if kind == changeCancel && mayCancel(m) {
 			s.setTopology(s.must(topology.Cancel(t, m.ID, worldEpoch)), nil)
 		}
 		return
@@ -67,6 +78,8 @@ func (s *sim) changeTopology() {
 		}
 	}
 }
+
+func mayCancel(m *coord.Migration) bool { return m.Kind != coord.MigrationReplace && !m.Force }
 
 // factorRange returns the lowest and the highest replication factor.
 func (s *sim) factorRange() (least, most int) {
@@ -129,9 +142,52 @@ func (s *sim) moveZones() {
 	s.beginChange(coord.Migration{Kind: coord.MigrationZones})
 }
 
-// beginChange begins a joint epoch. A replica that gains a key starts without
-// it, because the tombstone of an old copy may have been collected.
+// beginChange begins the first epoch of a change.
 func (s *sim) beginChange(m coord.Migration) {
+	if t := &s.metadata.topology; topology.NeedsDrain(t) {
+		s.awaitsDrain = &m
+		s.setTopology(topology.Drain(t), nil)
+		return
+	}
+	s.beginJointEpoch(m)
+}
+
+// advanceDrain asks some nodes for their promises, and begins the joint epoch once every quorum has a node without any.
+func (s *sim) advanceDrain() {
+	t := &s.metadata.topology
+	for _, n := range s.nodes {
+		if n.failing() || n.drained == t.Epoch || (!s.healed && s.chance(0.3)) {
+			continue
+		}
+		n.adoptEpoch(t.Epoch)
+		if n.multiKey.Len() == 0 {
+			n.drained = t.Epoch
+		}
+		s.sweep(n)
+	}
+
+	for _, k := range s.keys {
+		p := s.natural(k)
+		unknown := 0
+		for _, n := range p.current {
+			if n.drained != t.Epoch {
+				unknown++
+			}
+		}
+		if topology.FactorNeedsDrain(t, p.rf[0]) && unknown >= simNeed(coord.Quorum, p.rf[0]) {
+			return
+		}
+	}
+	m := *s.awaitsDrain
+	s.awaitsDrain = nil
+	s.figures.rounds[roundDrained]++
+	s.beginJointEpoch(m)
+}
+
+// beginJointEpoch begins a joint epoch. A replica that gains a key starts without
+// it, because the tombstone of an old copy may have been collected.
+func (s *sim) beginJointEpoch(m coord.Migration) {
+	s.checkDrained()
 	before := s.metadata.topology.Epoch
 	m.ID = "m" + strconv.FormatUint(before, 10)
 	m.CreatedAt = worldEpoch
@@ -148,6 +204,11 @@ func (s *sim) beginChange(m coord.Migration) {
 			}
 		}
 	}
+	if from := s.metadata.topology.PromisesFrom; from != 0 {
+		for _, n := range s.nodes {
+			n.learnOfMigration(from)
+		}
+	}
 }
 
 // must returns the result of a transition that the simulator knows to be valid.
@@ -161,6 +222,10 @@ func (s *sim) must(t coord.Topology, err error) coord.Topology {
 // advanceChange hands over some keys, or ends the joint epoch if none is left.
 func (s *sim) advanceChange() {
 	t := &s.metadata.topology
+	if s.awaitsDrain != nil {
+		s.advanceDrain()
+		return
+	}
 	if t.Current() == nil {
 		return
 	}
@@ -235,12 +300,13 @@ func (s *sim) someOf(nodes []*simReplica, count int) []*simReplica {
 
 // finishChange ends the joint epoch after the faults have ended, and tells all coordinators.
 func (s *sim) finishChange() {
-	for round := 0; s.violation == nil && s.metadata.topology.Current() != nil; round++ {
+	for round := 0; s.violation == nil && (s.awaitsDrain != nil || s.metadata.topology.Current() != nil); round++ {
 		if round == 100 {
-			s.violate(nil, "liveness", "the joint epoch does not end: %s", describeTopology(&s.metadata.topology))
+			s.violate(nil, "liveness", "the change does not end: %s", describeTopology(&s.metadata.topology))
 			return
 		}
 		s.advanceChange()
+		s.after(100*time.Millisecond, func() {}) // Promises become overdue even if nothing happens.
 		s.settleAll()
 	}
 	for _, c := range s.coordinators {

@@ -19,6 +19,7 @@ func (r *simRequest) learn(id coord.ChangeID, live bool) {
 	}
 	for ; change != nil && !change.effective; change = change.saw {
 		change.effective = true
+		r.s.checkSeen(change)
 	}
 }
 

@@ -15,16 +15,30 @@ import (
 // finish with more than some thousand requests on one key.
 const maxSimRequests = 5000
 
+// requestsAfterwards is the share of maxSimRequests for second tries and for the checks after healing.
+const requestsAfterwards = 1000
+
 // observe records what a quorum read returned.
 func (s *sim) observe(r *simRequest) {
 	seen := r.based
 	if r.saw != nil && r.level != coord.One {
 		seen = r.key.changes[r.saw.version.Change()]
 	}
+	observeChange(seen, r.returned)
+}
+
+// observeChange records that a change, and all that it is based on, had taken effect at a tick.
+func observeChange(seen *simChange, tick int64) {
 	for ; seen != nil && seen.request != nil && seen.request.observed == 0; seen = seen.saw {
-		seen.request.observed = r.returned
+		seen.request.observed = tick
 		if !seen.request.ok {
 			seen.request.based = seen.saw // an update in doubt that took effect has seen another value, too
+		}
+		if t := seen.request.transaction; t != nil {
+			for _, part := range t.parts { // The histories of its other keys must explain it too.
+				part.observed = cmp.Or(part.observed, tick)
+				observeChange(part.based, tick)
+			}
 		}
 	}
 }
@@ -91,6 +105,10 @@ func (r *simRequest) describeUpdate(op *porcupine.Operation) bool {
 		return false
 	case !r.ok:
 		op.Return = r.observed
+	}
+	if r.transaction != nil && !r.changed {
+		op.Output = boxed[saw]
+		return !late
 	}
 	op.Input = any(updateInput{saw, int32(r.id)})
 	if late {

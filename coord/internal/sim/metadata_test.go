@@ -45,7 +45,7 @@ func (s *sim) setTopology(next coord.Topology, resize *coord.Resize) {
 		t.ReplicationFactor = resize.ReplicationFactor
 		t.Since = next.Epoch
 	}
-	if int(m.topology.Epoch) == len(s.epochs) {
+	if int(m.topology.Epoch-s.firstEpoch) == len(s.epochs) {
 		s.newEpoch()
 	}
 	if s.trace != nil {
@@ -55,6 +55,8 @@ func (s *sim) setTopology(next coord.Topology, resize *coord.Resize) {
 		c.notifyOfTopology()
 	}
 }
+
+func (s *sim) epochAt(epoch uint64) *simEpoch { return s.epochs[epoch-s.firstEpoch] }
 
 func (s *sim) newEpoch() {
 	t := &s.metadata.topology
@@ -107,12 +109,12 @@ func (s *sim) replicasAt(k *simKey, epoch uint64) *simPlaces {
 	for len(k.places) < len(s.epochs) {
 		k.places = append(k.places, nil)
 	}
-	if p := k.places[epoch]; p != nil {
+	if p := k.places[epoch-s.firstEpoch]; p != nil {
 		return p
 	}
-	e := s.epochs[epoch]
+	e := s.epochAt(epoch)
 	p := &simPlaces{}
-	k.places[epoch] = p
+	k.places[epoch-s.firstEpoch] = p
 	rf := e.factors[k.tenantIndex]
 	p.rf = [2]int{rf, rf}
 	for _, n := range e.ring.Replicas(nil, k.token, rf) {
@@ -187,6 +189,9 @@ func (s *sim) natural(k *simKey) *simPlaces { return s.replicasAt(k, s.metadata.
 
 func describeTopology(t *coord.Topology) string {
 	text := fmt.Sprintf("version %d epoch %d:", t.Version, t.Epoch)
+	if t.DrainsPromises() {
+		text += " draining"
+	}
 	for _, n := range t.Nodes {
 		text += " " + n.UUID
 		if n.Status != coord.NodeActive {

@@ -18,7 +18,7 @@ type lateDelivery struct {
 // noteMissed checks a version that a replica has missed, and delivers it late.
 func (a *simAttempt) noteMissed(target int, hint *coord.Hint) {
 	s := a.s
-	k := a.key
+	k := s.keyNamed(a.key.tenant, hint.Key)
 	version := &hint.Version
 	record := k.records[identityOf(&version.Head)]
 	intent := coord.IntentPropose

@@ -112,6 +112,7 @@ var directions = map[string]func(*swarm, dice){
 	"resizes":               resizes,
 	"restarts":              restarts,
 	"returns":               returns,
+	"transactions":          transactions,
 }
 
 // updates makes most operations conditional, on few keys, while messages are lost and delayed.

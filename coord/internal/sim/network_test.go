@@ -55,7 +55,13 @@ type simCall struct {
 	reported     cluster.NodeClock // by n, with the response
 	lowWaterMark int64
 	undecided    int64
+	promise      coord.PromiseState
 	err          error
+
+	// The following fields are for the calls of a multi-key round.
+	multi   *simRound
+	keys    *coord.Round
+	reports []coord.KeyReport
 }
 
 // newCall takes a call from the free list, as a copy of like.
@@ -103,6 +109,10 @@ func (call *simCall) depart() {
 		s.plan(s.now.Add(s.transit()), call)
 		return
 	}
+	if call.kind == coord.CallAcceptKeys && call.multi.misses.has(call.n) {
+		call.miss()
+		return
+	}
 	if s.strikes(faultDuplicate) {
 		call.duplicate(s.transit())
 	}
@@ -120,6 +130,17 @@ func (call *simCall) depart() {
 		s.plan(s.now.Add(s.transit()), call)
 		return
 	}
+	s.plan(s.now.Add(s.transit()), call)
+}
+
+// miss makes a call fail at its caller at once. It may still arrive, during a recovery or after it.
+func (call *simCall) miss() {
+	s := call.s
+	if s.chance(s.swarm.stragglers) {
+		call.duplicate(s.spread(5*time.Millisecond, time.Second))
+	}
+	call.err = errSimReset
+	call.stage = callReturns
 	s.plan(s.now.Add(s.transit()), call)
 }
 
@@ -265,7 +286,12 @@ func (call *simCall) String() string {
 	if call.attempt != nil {
 		what = call.phase.String() + " " + what
 	}
-	if call.kind == coord.CallApply {
+	if call.multi != nil {
+		for _, k := range call.multi.keys {
+			what += " " + k.key
+		}
+	}
+	if call.kind == coord.CallApply || call.multi != nil {
 		what += " " + call.s.name(&call.version.Head)
 	}
 	what += fmt.Sprintf(" at epoch %d", call.epoch)

@@ -46,6 +46,11 @@ type record struct {
 	// one. Such a write asks one replica, which may lack the low-water mark, and so it may
 	// be ordered before that version. It is still a new write, and not a value that returns.
 	follows *record
+
+	round    *simRound // the multi-key round that has proposed it, or nil
+	storedAt int64     // the number of the event in which a replica first stored it
+	storedBy nodeSet   // the replicas that have stored it for calls of the epoch storedIn
+	storedIn uint64
 }
 
 // first returns the first version that made the same change.
@@ -199,7 +204,7 @@ func describeContent(v *coord.Version) string {
 	if v.Tombstone {
 		return fmt.Sprintf("a tombstone %s", v.Clock)
 	}
-	return fmt.Sprintf("%q %s", v.Value, v.Clock)
+	return fmt.Sprintf("%.40q %s", v.Value, v.Clock)
 }
 
 // storing is called before a replica replaces what it holds.

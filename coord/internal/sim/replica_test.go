@@ -20,8 +20,8 @@ func (c *simClock) read(now protocol.Instant) int64 {
 	return worldEpoch.UnixNano() + int64(now) + int64(c.skew) + int64(now)/1_000_000*c.drift
 }
 
-// simReplica is a storage node, reduced to one register per key. acceptor.Admit and
-// acceptor.Promises make its decisions. A crash loses nothing that was acknowledged.
+// simReplica is a storage node, reduced to one register per key. Package acceptor
+// makes its decisions. A crash loses nothing that was acknowledged.
 // Versions that were being synced may or may not survive.
 type simReplica struct {
 	s           *sim
@@ -43,6 +43,11 @@ type simReplica struct {
 	pausedUntil protocol.Instant
 	fullUntil   protocol.Instant
 	syncing     []*simCall
+
+	multiKey     *acceptor.MultiKeyPromises
+	disk         promiseDisk
+	promisesFrom uint64 // as its catalog has it; durable
+	drained      uint64 // the last draining epoch in which it has reported no promise
 }
 
 // simHeld is what a replica holds for a key, with the simulator's knowledge
@@ -72,6 +77,7 @@ func (n *simReplica) start() {
 	}
 	n.promises = acceptor.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) },
 		coord.DefaultMaxClockOffset)
+	n.loadPromises()
 	for _, c := range n.s.coordinators {
 		if n.s.healed || n.s.chance(0.8) { // the coordinator has noticed that the connection broke
 			c.links[n.index].heartbeat = cluster.NodeClock{}
@@ -130,8 +136,11 @@ func (n *simReplica) arrive(call *simCall) {
 		call.err = n.knows(call.epoch)
 		if call.err == nil {
 			call.held = *held
+			var inRound int64
+			call.promise, inRound = n.multiKey.State(&call.key.position, &held.Head, n.elapsed)
 			call.lowWaterMark, call.undecided = n.promises.Report(&call.key.position, &held.Head,
 				n.lowWaterMark(call.key))
+			call.undecided = max(call.undecided, inRound)
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}
@@ -140,7 +149,7 @@ func (n *simReplica) arrive(call *simCall) {
 	case call.kind == coord.CallRelease:
 		n.promises.Release(&call.key.position, call.version.Ballot())
 		call.respond()
-	case n.fullUntil > s.now && call.kind == coord.CallApply:
+	case n.fullUntil > s.now && (call.kind == coord.CallApply || call.kind == coord.CallAcceptKeys):
 		s.strike(faultDiskFull)
 		call.err = coord.ErrDiskFull
 		call.respond()
@@ -160,9 +169,14 @@ func (n *simReplica) commit(call *simCall) {
 			break
 		}
 	}
-	if call.kind == coord.CallPrepare {
+	switch {
+	case call.kind == coord.CallPrepare:
 		n.prepare(call)
-	} else if !call.settled {
+	case call.kind == coord.CallReleaseKeys:
+		n.multiKey.Release(&call.key.position, call.version.Ballot(), &n.disk)
+	case call.keys != nil:
+		n.decideRound(call)
+	case !call.settled:
 		n.apply(call)
 	}
 	call.respond()
@@ -174,7 +188,7 @@ func (n *simReplica) prepare(call *simCall) {
 	s := n.s
 	k := call.key
 	for _, earlier := range n.syncing {
-		if earlier.key == k && earlier.kind != coord.CallPrepare && !earlier.settled {
+		if earlier.key == k && earlier.kind == coord.CallApply && !earlier.settled {
 			n.apply(earlier)
 			earlier.settled = true
 		}
@@ -182,6 +196,9 @@ func (n *simReplica) prepare(call *simCall) {
 	call.err = n.knows(call.epoch)
 	if call.err == nil {
 		call.err = n.fresh(call)
+	}
+	if call.err == nil {
+		call.err = n.guard(call)
 	}
 	held := &n.data[k.index].version
 	var cover acceptor.Cover
@@ -232,6 +249,9 @@ func (n *simReplica) apply(call *simCall) {
 	if call.err == nil {
 		call.err = n.fresh(call)
 	}
+	if call.err == nil {
+		call.err = n.guard(call)
+	}
 	if call.err != nil {
 		if s.traced(call.key) {
 			s.note(call.key, "%s rejected %s: %v", n.id, call, call.err)
@@ -251,18 +271,28 @@ func (n *simReplica) apply(call *simCall) {
 	}
 	n.cover(call.key, n.promises.Accept(&call.key.position, &call.version.Head, store, n.elapsed()))
 	if store {
-		if s.traced(call.key) {
-			s.note(call.key, "%s stored %s, had %s", n.id, s.name(&call.version.Head), s.name(&held.version.Head))
-		}
-		s.storing(n, call.key, held, call.version, call.record)
-		if held.version.Change() != call.version.Change() {
-			held.changed = n.elapsed()
-		}
-		held.version = call.version
-		held.record = call.record
-		held.since = s.now
+		n.store(call.key, &call.version, call.record, call.epoch)
 	}
 	call.held = coord.Version{Head: held.version.Head}
+}
+
+// store replaces what the node holds for a key, for a call of an epoch.
+func (n *simReplica) store(k *simKey, v *coord.Version, r *record, epoch uint64) {
+	s := n.s
+	held := &n.data[k.index]
+	if s.traced(k) {
+		s.note(k, "%s stored %s, had %s", n.id, s.name(&v.Head), s.name(&held.version.Head))
+	}
+	s.storing(n, k, held, *v, r)
+	if held.version.Change() != v.Change() {
+		held.changed = n.elapsed()
+	}
+	held.version = *v
+	held.record = r
+	held.since = s.now
+	if s.swarm.transactions > 0 {
+		s.noteStored(n, k, r, epoch)
+	}
 }
 
 // lowWaterMark returns the low-water mark of a key's range.
@@ -289,7 +319,10 @@ func (n *simReplica) crash() {
 	s := n.s
 	n.up = false
 	for _, call := range n.syncing {
-		if call.kind != coord.CallPrepare && !call.settled && s.chance(0.5) {
+		switch {
+		case call.keys != nil && s.chance(0.5):
+			n.decideRound(call)
+		case call.kind == coord.CallApply && !call.settled && s.chance(0.5):
 			n.apply(call)
 		}
 		call.err = errSimReset

@@ -71,6 +71,9 @@ func TestSimulation(t *testing.T) {
 		t.Errorf("%d of %d runs were invalid: too few operations succeeded, or too few faults happened",
 			total.invalid, ran)
 	}
+	if total.seeds >= 200 {
+		total.figures.rounds.checkAllOccurred(t)
+	}
 }
 
 // TestSimulationRepeats shows that a seed always produces the same run, byte
@@ -126,6 +129,8 @@ func (f simFailure) report(direction string) string {
 	fmt.Fprintf(&b, "replay: %s=%d\n%s\n", replay, f.seed, &s.swarm)
 	if s.violation == nil || s.violation.Error() != f.violation.Error() {
 		fmt.Fprintf(&b, "and a second run differs: %v\n", s.violation)
+	} else if s.swarm.transactions > 0 {
+		b.WriteString(s.trace.text(nil, *simTraceLines)) // The cause may be on another key.
 	} else {
 		b.WriteString(s.trace.text(s.violation.key, *simTraceLines))
 	}
@@ -174,10 +179,10 @@ func (c *simChunk) String() string {
 	f := &c.figures
 	return fmt.Sprintf("%d seeds, %d valid, %d invalid, %d failed; %d operations, %d succeeded, "+
 		"%d checked for linearizability (%d histories given up);\n"+
-		"%v: %d seeds/s, %d operations/s, %d operations checked/s; faults: %s\n",
+		"%v: %d seeds/s, %d operations/s, %d operations checked/s; faults: %s\nmulti-key rounds: %s\n",
 		c.seeds, c.valid, c.invalid, len(c.failures), f.operations, f.succeeded, f.checked, f.unknown,
 		c.took.Round(time.Millisecond), c.perSecond(c.seeds), c.perSecond(f.operations),
-		c.perSecond(f.checked), c.faults())
+		c.perSecond(f.checked), c.faults(), &f.rounds)
 }
 
 // runChunk runs seeds on all processors. Except for the time taken, its

@@ -83,6 +83,13 @@ type swarm struct {
 	levels         [4]float64 // weights, by Level
 	sticky         bool       // a client stays with a coordinator that responds
 
+	transactions float64       // share of operations that try a multi-key round; 0: the cluster version has none
+	onlyRead     float64       // share of their keys that they do not change
+	strands      float64       // share of the proposals of multi-key rounds that reach only a few replicas
+	stragglers   float64       // chance that such a proposal reaches another replica late
+	large        float64       // share of plain writes whose value does not come with a promise
+	sweep        time.Duration // mean time between sweeps of a node's overdue promises; 0: none
+
 	skew  time.Duration // coordinators' and replicas' clocks differ by up to this
 	wrong time.Duration // coordinators' clocks are also wrong by up to this, for the whole run
 	drift int64         // all clocks also drift by up to this many parts per million
@@ -274,7 +281,7 @@ func (w *swarm) String() string {
 		}
 	}
 	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v idempotent=%g levels=%v "+
-		"skew=%v drift=%d brutal=%t churn=%v%v collect=%v faults=%v",
+		"skew=%v drift=%d brutal=%t churn=%v%v collect=%v transactions=%g strands=%g sweep=%v faults=%v",
 		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.idempotent, w.levels[1:], w.skew, w.drift,
-		w.brutal, w.churn, w.changes, w.collect, on)
+		w.brutal, w.churn, w.changes, w.collect, w.transactions, w.strands, w.sweep, on)
 }

@@ -32,12 +32,18 @@ type updateResponse struct {
 	lease   coord.LeaseResponse
 }
 
-// update is the UpdateFunc of a request.
-func (r *simRequest) update(found coord.State, now time.Time) (coord.Mutation, any) {
+// set returns the mutation that stores the request's value at the time now.
+func (r *simRequest) set(now time.Time) coord.Mutation {
 	mutation := coord.Mutation{Kind: coord.MutationSet, Value: r.value}
 	if r.ttl != 0 {
 		mutation.Expires = now.Add(r.ttl).UnixNano()
 	}
+	return mutation
+}
+
+// update is the UpdateFunc of a request.
+func (r *simRequest) update(found coord.State, now time.Time) (coord.Mutation, any) {
+	mutation := r.set(now)
 	rejects := false
 	switch r.kind {
 	case requestLease, requestRelease:
@@ -294,16 +300,21 @@ func (k *simKey) origin(id coord.ChangeID) *simChange {
 	return k.changes[id]
 }
 
-// proposed registers a version that a conditional operation sends for the first time.
-func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
-	k := a.key
-	id := v.Change()
+// newRecord registers a version that is proposed for a key.
+func (s *sim) newRecord(a *simAttempt, k *simKey, v *coord.Version) *record {
 	r := &record{version: *v, attempt: a.serial}
 	k.records[identityOf(&v.Head)] = r
 	k.newest = max(k.newest, v.Timestamp)
 	if s.traced(k) {
-		s.note(k, "attempt %d proposes %s, change %s", a.serial, s.name(&v.Head), id)
+		s.note(k, "attempt %d proposes %s, change %s", a.serial, s.name(&v.Head), v.Change())
 	}
+	return r
+}
+
+// proposed registers a version that a conditional operation sends for the first time.
+func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
+	k := a.key
+	r := s.newRecord(a, k, v)
 	if state := a.machine.Snapshot(); state.Proposed != nil {
 		for i, t := range state.Proposed {
 			result := &state.Results[i]
@@ -321,6 +332,14 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 			}
 		}
 	}
+	s.linkToChange(a, k, r)
+	return r
+}
+
+// linkToChange checks that a proposed version has the content of the change that it names.
+func (s *sim) linkToChange(a *simAttempt, k *simKey, r *record) {
+	v := &r.version
+	id := v.Change()
 	change := k.changes[id]
 	switch {
 	case change != nil:
@@ -338,5 +357,4 @@ func (s *sim) proposed(a *simAttempt, v *coord.Version) *record {
 	default:
 		s.violate(k, "P9", "attempt %d proposes the change %s, which nobody has made", a.serial, id)
 	}
-	return r
 }

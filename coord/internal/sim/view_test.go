@@ -43,7 +43,7 @@ func (c *simCoordinator) applyTopology(t coord.Topology) {
 		return
 	}
 	s := c.s
-	e := s.epochs[t.Epoch]
+	e := s.epochAt(t.Epoch)
 	v := &cluster.View{
 		Topology:  t,
 		Migration: t.Current(),
