@@ -82,20 +82,21 @@ func TestRebalance_MigrationSurvivesItsCoordinator(t *testing.T) {
 	}}.run(t)
 }
 
+// With this latency, the resize ends before the next poll of the nodes tells c2 about the tenant.
 var resizeReachesCachedTenants = scenario{
-	cluster.Config{ReplicationFactor: 1, Options: withoutHealing}, func(c *cluster.Cluster) {
+	cluster.Config{ReplicationFactor: 1, Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		c2 := c.Coordinators[1].Engine()
 		keys := c.Fill("k", 10, "old")
-		write := func() {
+		write := func(value string) {
 			for _, key := range keys {
-				_, err := c2.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte("new")})
+				_, err := c2.KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: key, Value: []byte(value)})
 				c.Must(err)
 			}
 		}
-		write()
+		write("before")
 		c.Await(c.Resize(3))
-		write()
+		write("new")
 		c.Node("n1").Crash()
 		expectValues(c, keys, "new")
 		x, err := c2.KV.Explain(ctx, cluster.Tenant, keys[0], coord.Quorum)
