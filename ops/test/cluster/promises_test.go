@@ -290,7 +290,8 @@ var backupWaitsForPromises = scenario{quietly, func(c *cluster.Cluster) {
 	unblock := blockRecoveries(c)
 	abandonRound(c, "n1", "n2").accept("n1")
 	_, err := cluster.BeginBackup(c.Context(), c.Engine(), nil)
-	expect(c, "the backup fails for the promises", strings.Contains(fmt.Sprint(err), coord.ErrPromisesOpen.Error()), true)
+	blamed := strings.Contains(fmt.Sprint(err), coord.ErrPromisesOpen.Error())
+	expect(c, "the backup fails for the promises", blamed, true)
 
 	unblock()
 	expect(c, "the backup", backedUp(takeBackup(c, nil)), "new new from 3 nodes")
