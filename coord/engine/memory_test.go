@@ -33,7 +33,29 @@ type memory struct {
 	id   string
 }
 
+// doRound serves a multi-key round that has no rivals.
+func (m *memory) doRound(c *coord.Call) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c.Kind == coord.CallPrepareKeys {
+		c.Reports = make([]coord.KeyReport, len(c.Round.Keys))
+	}
+	for i, k := range c.Round.Keys {
+		if c.Kind == coord.CallPrepareKeys {
+			c.Reports[i] = coord.KeyReport{Held: m.data[k.Key], Valued: true}
+		} else if k.Version.Exists() {
+			m.data[k.Key] = k.Version
+		}
+	}
+}
+
 func (m *memory) Do(c *coord.Call) {
+	if c.Round != nil {
+		m.doRound(c)
+		c.Finish(nil)
+		return
+	}
+
 	m.mu.Lock()
 	held := m.data[c.Key]
 	if c.Kind == coord.CallApply {
@@ -86,6 +108,11 @@ func (*memory) Close() error { return nil }
 // startOnMemory starts an engine in real time. The harness would add allocations and latency.
 func startOnMemory(tb testing.TB) *engine.Coordinator {
 	tb.Helper()
+	return startOnMemoryAt(tb, coord.NewestClusterVersion)
+}
+
+func startOnMemoryAt(tb testing.TB, version coord.ClusterVersion) *engine.Coordinator {
+	tb.Helper()
 	ctx := tb.Context()
 	metadata, err := sqlite.Open(ctx, sqlite.Options{Path: filepath.Join(tb.TempDir(), "m.db")})
 	must.Succeed(tb, err)
@@ -100,6 +127,7 @@ func startOnMemory(tb testing.TB) *engine.Coordinator {
 		Identity: identity, Metadata: metadata, Idempotency: struct{ coord.Idempotency }{}, // no request has a key
 		IdempotencyPlaces: engine.IdempotencyPlaces{IdempotencyPlace: coord.ClusterStore},
 		Connect:           func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
+		Supports:          coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: version},
 	})
 	must.Succeed(tb, err)
 	tb.Cleanup(func() { must.Succeed(tb, e.Close(context.Background())) })
@@ -315,23 +343,33 @@ func swap(e *engine.Coordinator, a, b string) error {
 	return err
 }
 
-// transactionAllocations is the budget of a lone transaction on two keys. It includes the request, the unlocks, the
-// opening of the record for the next transaction, and the replicas' copies.
-const transactionAllocations = 225
+// transactionAllocations are the budgets of a lone transaction on two keys. They include the request, and the replicas'
+// copies. With locks, they also include the unlocks, and the opening of the record for the next transaction.
+var transactionAllocations = map[coord.CommitPath]float64{coord.PathOneRound: 85, coord.PathUpgrade: 225}
 
 func TestTxn_AllocationBudget(t *testing.T) {
 	if race.Enabled {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
 	}
-	e := startOnMemory(t)
-	put(t, e, "a", "1", coord.Quorum)
-	put(t, e, "b", "2", coord.Quorum)
+	for path, version := range map[coord.CommitPath]coord.ClusterVersion{
+		coord.PathOneRound: coord.NewestClusterVersion, coord.PathUpgrade: coord.ClusterVersion4,
+	} {
+		t.Run(path.String(), func(t *testing.T) {
+			const runs = 2000
+			e := startOnMemoryAt(t, version)
+			put(t, e, "a", "1", coord.Quorum)
+			put(t, e, "b", "2", coord.Quorum)
 
-	allocations := testing.AllocsPerRun(2000, func() { must.Succeed(t, swap(e, "a", "b")) })
-	t.Logf("%.0f allocations per transaction", allocations)
-	if allocations > transactionAllocations {
-		t.Errorf("%.0f allocations per transaction; the budget is %d", allocations, transactionAllocations)
+			allocations := testing.AllocsPerRun(runs, func() { must.Succeed(t, swap(e, "a", "b")) })
+			t.Logf("%.0f allocations per transaction", allocations)
+			if budget := transactionAllocations[path]; allocations > budget {
+				t.Errorf("%.0f allocations per transaction; the budget is %.0f", allocations, budget)
+			}
+			if taken := e.Counters().Transactions.Paths[path]; taken < runs {
+				t.Errorf("only %d of %d transactions have taken the path", taken, runs)
+			}
+		})
 	}
 }
 

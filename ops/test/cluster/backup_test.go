@@ -640,7 +640,7 @@ func TestBackup_TypesAndDatabasesSurvive(t *testing.T) {
 			c.Must(err)
 			expect(c, "restored type", found.Type, kind)
 		}
-	}}.run(t)
+	}}.runOnBothPaths(t)
 }
 
 // plainToken returns the token of a key whose tenant has no partitions.

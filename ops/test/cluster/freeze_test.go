@@ -142,7 +142,7 @@ func TestCluster_FreezeKeepsResultsAndRecordsNoRefusal(t *testing.T) {
 			setFrozen(c, false)
 			expect(c, "the key's timestamp", c.Node("n1").Head("k").Timestamp, before)
 			c.Must(errors.Join(writeEachWay(c, e, "k", "new")...))
-		}}.run)
+		}}.runOnBothPaths)
 	}
 }
 
@@ -150,7 +150,7 @@ func TestCluster_FreezeKeepsResultsAndRecordsNoRefusal(t *testing.T) {
 type storesNothing struct{ coord.Replica }
 
 func (n storesNothing) Do(call *coord.Call) {
-	if call.Kind == coord.CallApply {
+	if call.Kind == coord.CallApply || call.Kind == coord.CallAcceptKeys {
 		call.Finish(coord.ErrDiskFull)
 		return
 	}
@@ -173,7 +173,7 @@ func TestCluster_FreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
 		expectRefusals(c, writeEachWay(c, c.Engine(), "k", "id")[:2], coord.ErrTenantFrozen, coord.InDoubt)
 		setFrozen(c, false)
 		expect(c, "the value", c.Get("k"), "")
-	}}.run(t)
+	}}.runOnBothPaths(t)
 }
 
 // A write has reached only n1. A conditional change has then passed over it on n2 and n3, and a failed write has
@@ -381,5 +381,5 @@ func TestBackup_FreezeAndUndoUnderTransfers(t *testing.T) {
 
 		expect(c, "the accounts", fmt.Sprint(backUp().Values()), fmt.Sprint(first.Values()))
 		expect(c, "the commits", commits.Load(), acknowledged)
-	}}.run(t)
+	}}.runOnBothPaths(t)
 }

@@ -180,6 +180,6 @@ func TestCatalog_RuleAppliesToInternalKeysAndBackups(t *testing.T) {
 			expect(c, "exported versions", backup.Exported, 2)
 			expect(c, "values", backup.Values()[a]+" "+backup.Values()[b], "9 11")
 			c.CheckRestore(backup, "copy")
-		}}.run)
+		}}.runOnBothPaths)
 	}
 }

@@ -25,6 +25,14 @@ func (s scenario) run(t *testing.T) {
 	cluster.Run(t, s.config, s.script)
 }
 
+// runOnBothPaths runs a scenario with transactions also before the upgrade, where none can commit in one round.
+func (s scenario) runOnBothPaths(t *testing.T) {
+	t.Parallel()
+	t.Run("upgraded", s.run)
+	s.config.BeforeUpgrade = true
+	t.Run("with locks", s.run)
+}
+
 // withoutAntiEntropy leaves replicas to hints, reads and migrations.
 func withoutAntiEntropy(o *engine.Options) { o.RepairInterval = 1000 * time.Hour }
 

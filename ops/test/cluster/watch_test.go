@@ -126,6 +126,7 @@ func TestWatch_SeesCommitBelowLostVersion(t *testing.T) { watchSeesLateCommit.ru
 func refuseInserts(c *cluster.Cluster, keys []string) {
 	for _, key := range keys {
 		req := cluster.Transaction(nil, []string{key, key + "/other"}, noChanges)
+		req.Ranges = []*coord.RangeAccess{cluster.Folder(key, 1)} // A transaction with a range takes locks.
 		_, err := c.Engine().Transactions.Transact(c.Context(), req)
 		c.Must(err)
 	}

@@ -18,10 +18,10 @@ import (
 // transfersPerClient lets clients move money among ten keys for 600 round trips of virtual time, and returns how many
 // transfers each client has made. The clients are spread over the coordinators.
 // The run is so long that one stall of a hundred round trips does not decide the result.
-func transfersPerClient(t *testing.T, coordinators, clients int) []int {
+func transfersPerClient(t *testing.T, p path, coordinators, clients int) []int {
 	const latency = 2 * time.Millisecond
 	done := make([]int, clients)
-	err := cluster.Try(t, cluster.Config{Seed: 1, Coordinators: coordinators, Latency: latency},
+	err := cluster.Try(t, p.of(cluster.Config{Seed: 1, Coordinators: coordinators, Latency: latency}),
 		func(c *cluster.Cluster) {
 			keys := c.Fill("account", 10, "1000000")
 			ends := time.Now().Add(1200 * latency)
@@ -59,9 +59,12 @@ func sum(numbers []int) (total int) {
 // Round trips decide here, which is the worst case for several coordinators. The groups take turns, and each has a
 // third of the clients, so a third of the throughput is the most that is possible.
 func TestTxn_HotKeysWithSeveralCoordinators(t *testing.T) {
-	t.Parallel()
-	one := transfersPerClient(t, 1, 63)
-	three := transfersPerClient(t, 3, 63)
+	onBothPaths(t, hotKeysWithSeveralCoordinators)
+}
+
+func hotKeysWithSeveralCoordinators(t *testing.T, p path) {
+	one := transfersPerClient(t, p, 1, 63)
+	three := transfersPerClient(t, p, 3, 63)
 	report := fmt.Sprintf("%d transfers with one coordinator, %d with three, from %d to %d for each client",
 		sum(one), sum(three), slices.Min(three), slices.Max(three))
 	t.Log(report)
@@ -71,9 +74,10 @@ func TestTxn_HotKeysWithSeveralCoordinators(t *testing.T) {
 }
 
 // A client that still has time must learn that replicas are missing, so that the client tries again.
-func TestKV_SilentMajorityIsNoQuorum(t *testing.T) {
-	t.Parallel()
-	cluster.Run(t, cluster.Config{Seed: 1}, func(c *cluster.Cluster) {
+func TestKV_SilentMajorityIsNoQuorum(t *testing.T) { onBothPaths(t, silentMajorityIsNoQuorum) }
+
+func silentMajorityIsNoQuorum(t *testing.T, p path) {
+	cluster.Run(t, p.of(cluster.Config{Seed: 1}), func(c *cluster.Cluster) {
 		keys := c.Fill("account", 2, "1")
 		transactions := c.Engine().Transactions
 		_, err := transactions.Transact(c.Context(), cluster.Transfer(keys[0], keys[1], 1))
@@ -116,14 +120,17 @@ func TestKV_ReadAtTheWriteTimeoutIsNoQuorum(t *testing.T) {
 // that its own time is up, and the client would not try again.
 func TestKV_WriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
 	tier.Long(t)
-	t.Parallel()
+	onBothPaths(t, writeTimeoutIsNeverTheClientsDeadline)
+}
+
+func writeTimeoutIsNeverTheClientsDeadline(t *testing.T, p path) {
 	const latency = 50 * time.Millisecond
 	succeeded := 0
 	failed := 0
 	for timeout := 4 * latency; timeout <= 24*latency; timeout += latency {
-		cluster.Run(t, cluster.Config{
+		cluster.Run(t, p.of(cluster.Config{
 			Seed: 1, Coordinators: 1, Latency: latency, Options: func(o *engine.Options) { o.WriteTimeout = timeout },
-		}, func(c *cluster.Cluster) {
+		}), func(c *cluster.Cluster) {
 			for i := range 4 {
 				_, err := c.Engine().Transactions.Transact(c.Context(),
 					cluster.Transfer(fmt.Sprint("from", i), fmt.Sprint("to", i), 1))
@@ -146,9 +153,11 @@ func TestKV_WriteTimeoutIsNeverTheClientsDeadline(t *testing.T) {
 
 // A node whose disk hangs still serves reads. If Paxos rounds kept asking it first, each would wait for a hedge, and
 // the late responses would make the hedges of the next stall later still.
-func TestTxn_HotKeysBesideStalledDisk(t *testing.T) {
-	t.Parallel()
-	cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 2, Latency: 2 * time.Millisecond}, func(c *cluster.Cluster) {
+func TestTxn_HotKeysBesideStalledDisk(t *testing.T) { onBothPaths(t, hotKeysBesideStalledDisk) }
+
+func hotKeysBesideStalledDisk(t *testing.T, p path) {
+	config := p.of(cluster.Config{Seed: 1, Coordinators: 2, Latency: 2 * time.Millisecond})
+	cluster.Run(t, config, func(c *cluster.Cluster) {
 		keys := c.Fill("account", 2, "1000000")
 		transfers := func() int {
 			done := make([]int, len(c.Coordinators))

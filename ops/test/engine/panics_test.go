@@ -40,7 +40,7 @@ var panicScenarios = []scenario{
 		expect(w, "the caller gets the panic", fault != nil, true)
 
 		time.Sleep(moment)
-		expect(w, "x is locked", w.locked("x"), false)
+		w.expectFree()
 		w.a.mustTransact(transfer())
 		w.expectValues(values{"x": "9", "y": "11"})
 	}},

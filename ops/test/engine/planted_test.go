@@ -4,7 +4,6 @@ package engine_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
@@ -15,16 +14,14 @@ import (
 func TestPlantedBugs(t *testing.T) {
 	const seeds = 5
 	covered := map[mutant.Bug]bool{}
-	scenarios := slices.Concat(
-		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
-	for _, s := range scenarios {
+	plant := func(s scenario, p path) {
 		for _, bug := range s.finds {
 			covered[bug] = true
 			t.Run(fmt.Sprint(s.name, "/", bug), func(t *testing.T) {
 				mutant.Planted = bug
 				defer func() { mutant.Planted = mutant.None }()
 				for seed := range uint64(seeds) {
-					if err := s.try(t, seed); err != nil {
+					if err := s.try(t, p, seed); err != nil {
 						t.Logf("found with %.200s", strings.SplitN(err.Error(), "\n", 3)[1])
 						return
 					}
@@ -33,6 +30,13 @@ func TestPlantedBugs(t *testing.T) {
 			})
 		}
 	}
+	for _, s := range scenariosWithLocks {
+		plant(s, withLocks)
+	}
+	for _, s := range scenariosInOneRound {
+		plant(s, inOneRound)
+	}
+
 	for bug := mutant.LockRenames; bug <= mutant.LateNotApplied; bug++ {
 		if !covered[bug] {
 			t.Errorf("no scenario finds bug %d", bug)

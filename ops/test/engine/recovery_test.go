@@ -74,7 +74,7 @@ var recoveryScenarios = []scenario{
 	{"a coordinator that stops unlocks first", nil, func(w *world) {
 		w.a.mustTransact(afterCheck(transfer(), func() { w.a.delay(on("x"), moment/10) }))
 		w.a.Shutdown()
-		expect(w, "x is locked", w.locked("x"), false)
+		w.expectFree()
 	}},
 	{"nothing stays of transactions that nobody waits for", finds(mutant.NoSweep), func(w *world) {
 		w.dieAfterCommit(keyed(transfer(), "committed"))

@@ -18,18 +18,23 @@ type operation struct {
 	reads bool // reads is set if the key must exist.
 }
 
-var operations = []operation{
+func transactions(trips float64) []operation {
+	return []operation{
+		{name: "transaction", trips: trips, send: transferOne},
+		{name: "keyed transaction", trips: trips, send: transferOne, keyed: true},
+	}
+}
+
+var otherOperations = []operation{
 	{name: "read at one", trips: 0, send: read(coord.One), reads: true},
 	{name: "read", trips: 1, send: read(coord.Quorum), reads: true},
 	{name: "write at one", trips: 0, send: write(coord.One)},
 	{name: "write", trips: 2, send: write(coord.Quorum)},
 	{name: "conditional write", trips: 2, send: writeIfAbsent},
 	{name: "transaction that only reads", trips: 2, send: readTwoKeys},
-	{name: "transaction", trips: 4, send: transferOne},
 	{name: "keyed write at one", trips: 3, send: write(coord.One), keyed: true},
 	{name: "keyed write", trips: 3, send: write(coord.Quorum), keyed: true},
 	{name: "keyed conditional write", trips: 5, send: writeIfAbsent, keyed: true},
-	{name: "keyed transaction", trips: 4, send: transferOne, keyed: true},
 }
 
 type regionalRequest struct {

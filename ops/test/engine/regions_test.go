@@ -20,13 +20,29 @@ func expectTrips(t *testing.T, what string, got, least, most float64) {
 func (w regions) expectUsualCosts(t *testing.T, when string) {
 	t.Helper()
 	w.openRecords()
-	for _, op := range operations {
+	for _, op := range w.operations() {
 		expectTrips(t, op.name+when, w.trips(op.send, w.prepare(op)), op.trips, op.trips)
 	}
 }
 
 func TestEngine_RoundTripsBetweenRegions(t *testing.T) {
-	inRegions(t, func(t *testing.T, w regions) {
+	t.Parallel()
+	inRegions(t, inOneRound, func(t *testing.T, w regions) {
+		expectTrips(t, "first transaction", w.trips(transferOne, w.request()), 2, 2)
+		w.expectUsualCosts(t, "")
+		r := w.request()
+		for range 10 {
+			expectTrips(t, "transaction on the keys of the last one", w.trips(transferOne, r), 2, 2)
+			time.Sleep(time.Nanosecond) // Messages that leave at the same moment arrive in any order.
+		}
+		r.key += "a"
+		expectTrips(t, "read of a key of the last transaction", w.trips(read(coord.Quorum), r), 1, 1)
+	})
+}
+
+func TestEngine_RoundTripsBetweenRegionsWithLocks(t *testing.T) {
+	t.Parallel()
+	inRegions(t, withLocks, func(t *testing.T, w regions) {
 		expectTrips(t, "transaction that must open a record", w.trips(transferOne, w.request()), 6, 6)
 		expectTrips(t, "transaction that takes the spare record", w.trips(transferOne, w.request()), 4, 4)
 		w.expectUsualCosts(t, "")
@@ -43,10 +59,10 @@ func TestEngine_RoundTripsBetweenRegions(t *testing.T) {
 
 // A coordinator does not always ask the nearer of the other regions, so only the farther region bounds the cost.
 func TestEngine_UnequalDistancesBetweenRegions(t *testing.T) {
-	inRegions(t, func(t *testing.T, w regions) {
+	inRegionsOnBothPaths(t, func(t *testing.T, w regions) {
 		w.Coordinators[0].Route(w.Nodes()[2]).SetRoundTrip(2 * roundTrip)
 		w.openRecords()
-		for _, op := range operations {
+		for _, op := range w.operations() {
 			expectTrips(t, op.name, w.trips(op.send, w.prepare(op)), op.trips, 2*op.trips)
 		}
 	})
@@ -56,9 +72,9 @@ func TestEngine_UnequalDistancesBetweenRegions(t *testing.T) {
 func TestEngine_LossOfARegion(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		t.Run(string(reach), func(t *testing.T) {
-			inRegions(t, func(t *testing.T, w regions) {
+			inRegionsOnBothPaths(t, func(t *testing.T, w regions) {
 				w.openRecords()
-				for _, op := range operations {
+				for _, op := range w.operations() {
 					w.setReach(cluster.Up)
 					r := w.prepare(op)
 					lost := make(chan struct{})
@@ -80,7 +96,8 @@ func TestEngine_LossOfARegion(t *testing.T) {
 
 // The coordinator of a region that is cut off has no quorum, and reads old values at level one.
 func TestEngine_RegionThatIsCutOff(t *testing.T) {
-	inRegions(t, func(t *testing.T, w regions) {
+	t.Parallel()
+	inRegions(t, inOneRound, func(t *testing.T, w regions) {
 		r := w.request()
 		r.engine = w.Coordinators[2].Engine()
 		w.Must(write(coord.Quorum)(r))

@@ -3,6 +3,7 @@ package engine_test
 import (
 	"flag"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -18,12 +19,25 @@ const roundTrip = 100 * time.Millisecond
 
 // regions has one coordinator and one storage node in each of three regions. The only client is in region 0, and the
 // metadata store is in region 2.
-type regions struct{ *cluster.Cluster }
+type regions struct {
+	*cluster.Cluster
+	path path
+}
 
-func inRegions(t *testing.T, test func(*testing.T, regions)) {
-	t.Parallel()
+// inRegionsOnBothPaths runs a test with locks, and in one round.
+func inRegionsOnBothPaths(t *testing.T, test func(*testing.T, regions)) {
+	onBothPaths(t, func(t *testing.T, p path) { inRegions(t, p, test) })
+}
+
+func inRegions(t *testing.T, p path, test func(*testing.T, regions)) {
+	config := cluster.Config{Seed: *seed, Latency: 10 * time.Microsecond, ClusterStore: true}
+	if p == withLocks {
+		config.Options = func(o *engine.Options) {
+			o.Supports = coord.ClusterVersions{Oldest: coord.ClusterVersion4, Newest: coord.ClusterVersion4}
+		}
+	}
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		w := regions{cluster.New(t, cluster.Config{Seed: *seed, Latency: 10 * time.Microsecond, ClusterStore: true})}
+		w := regions{cluster.New(t, config), p}
 		for _, n := range w.Nodes() {
 			n.Zone = "region-of-" + n.ID
 			w.AddCoordinator(func(o *engine.Options) { o.Zone = n.Zone })
@@ -54,6 +68,14 @@ func (w regions) setReach(reach cluster.Reach) {
 		w.Coordinators[i].Metadata.Set(reach)
 		w.Coordinators[2].Route(w.Nodes()[i]).Set(reach)
 	}
+}
+
+// operations returns the kinds of requests, with their costs on the cluster's path.
+func (w regions) operations() []operation {
+	if w.path == withLocks {
+		return transactions(4) // No other request depends on the path.
+	}
+	return slices.Concat(otherOperations, transactions(2))
 }
 
 // request returns a request for a new key.

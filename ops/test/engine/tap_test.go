@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 )
 
-// tap intercepts the calls of a coordinator on single keys. The newest rule that matches applies.
+// tap intercepts the calls of a coordinator on keys. The newest rule that matches applies.
 type tap struct {
 	mu    sync.Mutex
 	rules []*rule
@@ -41,7 +41,11 @@ func onRecord(c *coord.Call) bool { return coord.IsRecordKey(c.Key) }
 
 // on matches the calls on a key that are of one of the kinds, or of any kind if there are none.
 func on(key string, kinds ...coord.CallKind) match {
-	return func(c *coord.Call) bool { return c.Key == key && (kinds == nil || slices.Contains(kinds, c.Kind)) }
+	isKey := func(k coord.RoundKey) bool { return k.Key == key }
+	return func(c *coord.Call) bool {
+		named := c.Key == key || (c.Round != nil && slices.ContainsFunc(c.Round.Keys, isKey))
+		return named && (kinds == nil || slices.Contains(kinds, c.Kind))
+	}
 }
 
 func (t *tap) install(o *engine.Options) {

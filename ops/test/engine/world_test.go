@@ -31,9 +31,21 @@ func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 var (
 	txnScenarios = slices.Concat(lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios,
 		contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios,
-		appliedScenarios, claimScenarios, panicScenarios)
+		appliedScenarios, claimScenarios, panicScenarios, tenantScenarios)
 	chainScenarios = slices.Concat(backupScenarios, pinScenarios)
+
+	scenariosWithLocks = slices.Concat(
+		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
+	scenariosInOneRound = slices.Concat(
+		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, rivalScenarios())
 )
+
+func TestTxn_ScenariosInOneRound(t *testing.T) {
+	t.Parallel()
+	for _, s := range scenariosInOneRound {
+		s.run(t, s.name, inOneRound)
+	}
+}
 
 func TestTxn_Scenarios(t *testing.T)             { runScenarios(t, txnScenarios) }
 func TestBackup_BesideTransactions(t *testing.T) { runScenarios(t, chainScenarios) }
@@ -49,24 +61,59 @@ var longScenarios = []string{
 	withStamps + "a counter stays exact through kills, a migration, and clocks a minute apart",
 }
 
+// path is the way of committing that a cluster gives its transactions.
+type path string
+
+const (
+	// withLocks is a cluster that has not finished its upgrade, so that every transaction takes locks.
+	withLocks path = "with locks"
+	// inOneRound is a cluster of three nodes, in which all keys share their replicas.
+	inOneRound path = "in one round"
+)
+
+// of gives the path to a cluster of three nodes.
+func (p path) of(config cluster.Config) cluster.Config {
+	config.BeforeUpgrade = p == withLocks
+	return config
+}
+
+func onBothPaths(t *testing.T, test func(*testing.T, path)) {
+	t.Parallel()
+	for _, p := range []path{withLocks, inOneRound} {
+		t.Run(string(p), func(t *testing.T) {
+			t.Parallel()
+			test(t, p)
+		})
+	}
+}
+
+// runScenarios runs scenarios with locks, and those of onEitherPath also in one round.
 func runScenarios(t *testing.T, scenarios []scenario) {
 	t.Parallel()
 	for _, s := range scenarios {
-		t.Run(s.name, func(t *testing.T) {
-			if slices.Contains(longScenarios, s.name) {
-				tier.Long(t)
-			}
-			t.Parallel()
-			if err := s.try(t, 1); err != nil {
-				t.Fatal(err)
-			}
-		})
+		s.run(t, s.name, withLocks)
+		if slices.Contains(onEitherPath, s.name) {
+			s.run(t, s.name+", "+string(inOneRound), inOneRound)
+		}
 	}
+}
+
+func (s *scenario) run(t *testing.T, name string, p path) {
+	t.Run(name, func(t *testing.T) {
+		if slices.Contains(longScenarios, s.name) {
+			tier.Long(t)
+		}
+		t.Parallel()
+		if err := s.try(t, p, 1); err != nil {
+			t.Fatal(err)
+		}
+	})
 }
 
 // world is a cluster with the coordinators a and b. The keys x and y start at 10.
 type world struct {
 	*cluster.Cluster
+	path    path
 	a, b    *side
 	running sync.WaitGroup
 }
@@ -78,18 +125,21 @@ type side struct {
 	*cluster.Coordinator
 }
 
-func (s *scenario) try(t *testing.T, seed uint64) error {
-	w := new(world)
+func (s *scenario) try(t *testing.T, p path, seed uint64) error {
+	w := &world{path: p}
 	w.a = &side{w: w}
 	w.b = &side{w: w}
-	config := cluster.Config{Seed: seed, Nodes: 4, Latency: 200 * time.Microsecond, Options: func(o *engine.Options) {
+	config := cluster.Config{Seed: seed, Latency: latency, Options: func(o *engine.Options) {
 		if tapped := map[string]*side{"c1": w.a, "c2": w.b}[o.Identity.Writer.ID]; tapped != nil {
 			tapped.install(o)
 		}
 	}}
+	if p == withLocks {
+		config.Nodes = 4 // The keys and the records have different replicas.
+	}
 	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
 	config.Stamps = strings.HasPrefix(s.name, withStamps)
-	return cluster.Try(t, config, func(c *cluster.Cluster) {
+	return cluster.Try(t, p.of(config), func(c *cluster.Cluster) {
 		w.Cluster = c
 		w.a.Coordinator = c.Coordinators[0]
 		w.b.Coordinator = c.Coordinators[1]
@@ -101,6 +151,9 @@ func (s *scenario) try(t *testing.T, seed uint64) error {
 		s.script(w)
 	})
 }
+
+// latency is the delay of every message.
+const latency = 200 * time.Microsecond
 
 // moment is long enough for every request that nothing holds up.
 const moment = 50 * time.Millisecond
@@ -208,7 +261,7 @@ func writing(changes values) coord.TransactionRequest {
 	return cluster.Transaction(nil, keys, func(values) values { return changes })
 }
 
-// afterCheck makes a transaction call f between its first check that passes and its commit.
+// afterCheck makes a transaction call f between its first check that passes, or its promises, and its commit.
 func afterCheck(req coord.TransactionRequest, f func()) coord.TransactionRequest {
 	run := req.Run
 	once := sync.OnceFunc(f)
@@ -225,16 +278,22 @@ func (w *world) preventCommit(m match) {
 	time.Sleep(moment)
 }
 
-// dieBeforeCommit leaves the locks of a transaction and its open record. No call of a arrives until heal.
+// dieBeforeCommit leaves the locks of a transaction and its open record, or its promises.
+// No call of a arrives until heal.
 func (w *world) dieBeforeCommit(req coord.TransactionRequest) {
 	_, err := w.a.transact(afterCheck(req, func() { w.preventCommit(anyCall) }))
-	w.expectFailure("transaction without a commit", err, coord.ErrNoQuorum, coord.NotApplied)
+	outcome := coord.NotApplied
+	if w.path == inOneRound {
+		outcome = coord.InDoubt // The round has sent its proposal.
+	}
+	w.expectFailure("transaction without a commit", err, coord.ErrNoQuorum, outcome)
 	time.Sleep(moment)
 }
 
-// dieAfterCommit leaves the locks of a transaction and its commit.
+// dieAfterCommit leaves the locks or the promises of a transaction, and its commit.
 func (w *world) dieAfterCommit(req coord.TransactionRequest) {
-	w.a.mustTransact(afterCheck(req, func() { w.a.reject(func(c *coord.Call) bool { return !onRecord(c) }) }))
+	cleansUp := func(c *coord.Call) bool { return !onRecord(c) && c.Kind != coord.CallAcceptKeys }
+	w.a.mustTransact(afterCheck(req, func() { w.a.reject(cleansUp) }))
 	time.Sleep(moment)
 	w.a.reject(anyCall)
 }
@@ -247,4 +306,22 @@ func (w *world) locked(key string) bool {
 		}
 	}
 	return false
+}
+
+// promises counts the multi-key promises of all nodes.
+func (w *world) promises() (count int) {
+	for _, n := range w.Nodes() {
+		open, err := n.Store().OpenPromises(w.Context(), coord.PromisesRequest{Epoch: w.Topology().Epoch})
+		w.Must(err)
+		count += open.Count
+	}
+	return count
+}
+
+// expectFree checks that no transaction holds x or y.
+func (w *world) expectFree() {
+	expect(w, "x or y is locked", w.locked("x") || w.locked("y"), false)
+	if w.path == inOneRound {
+		expect(w, "promises", w.promises(), 0)
+	}
 }

@@ -198,6 +198,7 @@ const (
 	JoinsAfterCheck
 	ReceiptMissing
 	RevealsProvisional
+	TriesOnce
 	HoldsOn
 	NoClaims
 	ShortClaims

@@ -1,0 +1,262 @@
+package engine_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// expectPath runs a transaction, and checks the path that its trace and the statistics show.
+func (w *world) expectPath(s *side, req request, want coord.CommitPath) values {
+	counts := s.stats().Paths
+	counts[want]++
+	req.Trace = new(coord.Trace)
+	found := s.mustTransact(req)
+
+	var traced []string
+	steps, _, _ := req.Trace.Steps()
+	for _, step := range steps {
+		if name, ok := strings.CutPrefix(step.What, "path: "); ok {
+			traced = append(traced, name)
+		}
+	}
+	expect(w, "the path in the trace", strings.Join(traced, " "), want.String())
+	expect(w, "the transactions by path", s.stats().Paths, counts)
+	time.Sleep(moment) // The keys are unlocked.
+	return found
+}
+
+// spread adds a node, and returns a key with the replicas of x, and one with other replicas.
+func (w *world) spread() (near, far string) {
+	w.Await(w.Add(w.NewNode()))
+	w.Refresh()
+	for i := 0; near == "" || far == ""; i++ {
+		key := fmt.Sprint("z", i)
+		if w.replicaSet(key) == w.replicaSet("x") {
+			near = key
+		} else {
+			far = key
+		}
+	}
+	return near, far
+}
+
+func (w *world) replicaSet(key string) string {
+	var ids []string
+	for _, n := range w.replicas(key) {
+		ids = append(ids, n.ID)
+	}
+	slices.Sort(ids)
+	return fmt.Sprint(ids)
+}
+
+// unscannable is a storage node from which a migration cannot copy.
+type unscannable struct{ coord.Replica }
+
+func (unscannable) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
+	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+}
+
+var (
+	longestShortValue = strings.Repeat("v", coord.ShortValueBytes)
+	largeValue        = longestShortValue + "v"
+)
+
+func TestTxn_RoundsBeginWithTheUpgrade(t *testing.T) {
+	t.Parallel()
+	upgrade := scenario{"only x, so that all keys share their replicas", nil, func(w *world) {
+		w.expectPath(w.a, writing(values{"x": "before"}), coord.PathUpgrade)
+		w.FinishUpgrade()
+		w.Refresh()
+		w.expectPath(w.a, writing(values{"x": "after"}), coord.PathOneRound)
+	}}
+	upgrade.run(t, upgrade.name, withLocks)
+}
+
+// pathScenarios give a transaction each other reason to take locks.
+var pathScenarios = []scenario{
+	{"a transaction that only reads has no path", nil, func(w *world) {
+		rounds := w.a.count(ofKind(coord.CallPrepareKeys))
+		w.a.mustTransact(snapshot("x", "y"))
+		expect(w, "calls of rounds", rounds.calls.Load(), 0)
+		expect(w, "the transactions by path", w.a.stats().Paths, [coord.CommitPaths]uint64{})
+	}},
+	{"a range needs locks", nil, func(w *world) {
+		w.expectPath(w.a, booking("d/1"), coord.PathRanges)
+	}},
+	{"too many keys need locks, and the receipt is one of them", nil, func(w *world) {
+		most := numbered(coord.MaxRoundKeys, "v")
+		w.expectPath(w.a, writing(most), coord.PathOneRound)
+		w.expectPath(w.a, keyed(writing(most), "once"), coord.PathManyKeys)
+
+		discovering := writing(most)
+		discovering.Run = cluster.Transaction(nil, nil, func(values) values { return values{"x": "v"} }).Run
+		w.expectPath(w.a, discovering, coord.PathManyKeys)
+		w.expectValues(values{"x": "v"})
+	}},
+	{"a large value needs locks, before and after", nil, func(w *world) {
+		w.expectPath(w.a, writing(values{"x": longestShortValue}), coord.PathOneRound)
+		w.expectPath(w.a, writing(values{"x": longestShortValue, "y": "1"}), coord.PathOneRound)
+		w.expectPath(w.a, writing(values{"x": largeValue, "y": "2"}), coord.PathLargeValue)
+		found := w.expectPath(w.a, writing(values{"x": "short", "y": "3"}), coord.PathLargeValue)
+		expect(w, "the transaction has found both values", maps.Equal(found, values{"x": largeValue, "y": "2"}), true)
+		w.expectPath(w.a, writing(values{"x": "short"}), coord.PathOneRound)
+		w.expectFree()
+	}},
+	{"a request that brings a large value tries no round", nil, func(w *world) {
+		rounds := w.a.count(ofKind(coord.CallPrepareKeys))
+		req := writing(values{"x": largeValue})
+		req.Prepaid = len(largeValue)
+		w.expectPath(w.a, req, coord.PathLargeValue)
+		expect(w, "calls of rounds", rounds.calls.Load(), 0)
+	}},
+	{"keys on different replicas need locks", nil, func(w *world) {
+		near, far := w.spread()
+		w.expectPath(w.a, cluster.Transfer("x", near, 1), coord.PathOneRound)
+		w.expectPath(w.a, cluster.Transfer("x", far, 1), coord.PathReplicaSets)
+
+		discovering := cluster.Transaction(nil, []string{"x"}, func(values) values { return values{far: "v"} })
+		w.expectPath(w.a, discovering, coord.PathReplicaSets)
+		w.expectValues(values{"x": "8", near: "1", far: "v"})
+	}},
+	{"an even replication factor needs locks", nil, func(w *world) {
+		w.Await(w.Resize(2))
+		w.Refresh()
+		w.expectPath(w.a, writing(values{"x": "two"}), coord.PathReplication)
+		w.Await(w.Resize(1))
+		w.Refresh()
+		w.expectPath(w.a, writing(values{"x": "one"}), coord.PathOneRound)
+	}},
+	{"a migration needs locks until it ends", nil, func(w *world) {
+		members := w.Nodes()
+		for _, n := range members {
+			n.Intercept(unscannable{n.Store()})
+		}
+		m := w.Add(w.NewNode())
+		w.AwaitStatus(m, coord.MigrationInProgress)
+		w.Refresh()
+		w.expectPath(w.a, writing(values{"x": "during"}), coord.PathMigration)
+
+		for _, n := range members {
+			n.Intercept(n.Store())
+		}
+		w.Await(m)
+		w.Refresh()
+		w.expectPath(w.a, writing(values{"x": "after"}), coord.PathOneRound)
+	}},
+	{"a key that another round keeps needs locks, after a second try", nil, func(w *world) {
+		other := w.b.submit(w.Context(), afterCheck(transfer(), func() { time.Sleep(moment) }))
+		time.Sleep(moment / 10)
+		var ballots []coord.Ballot
+		w.a.count(func(c *coord.Call) bool {
+			if c.Kind == coord.CallPrepareKeys {
+				ballots = append(ballots, c.Version.Ballot())
+			}
+			return false
+		})
+		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathContention)["x"], "9")
+		expect(w, "rounds", len(slices.Compact(ballots)), 2)
+		w.expectX("10", other()...)
+	}},
+	{"a stale replica needs locks, which repair it", nil, func(w *world) {
+		w.b.Route(w.Node("n1")).Set(cluster.Rejected)
+		w.b.put("x", "20")
+		w.a.Route(w.Node("n2")).Set(cluster.Rejected)
+		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathStaleReplica)["x"], "20")
+		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathOneRound)["x"], "19")
+	}},
+	{"a value that expires during the round needs locks", nil, func(w *world) {
+		w.Must(w.b.write("x", "alive", moment))
+		time.Sleep(moment - 10*latency)
+		w.a.delay(ofKind(coord.CallPrepareKeys), 10*latency)
+		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathClock)["x"], "")
+	}},
+	{"a value that has expired before the round needs no locks", nil, func(w *world) {
+		w.Must(w.b.write("x", "alive", moment))
+		time.Sleep(2 * moment)
+		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathOneRound)["x"], "")
+	}},
+	{"replicas that fail the round lead to locks", nil, func(w *world) {
+		w.a.reject(ofKind(coord.CallPrepareKeys))
+		w.expectPath(w.a, transfer(), coord.PathUnavailable)
+		w.a.hold(ofKind(coord.CallPrepareKeys))
+		w.expectPath(w.a, transfer(), coord.PathUnavailable)
+		w.expectValues(values{"x": "8", "y": "12"})
+	}},
+	{"one replica that is down or silent leads to no locks", nil, func(w *world) {
+		for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
+			for _, n := range w.Nodes() {
+				w.a.Route(n).Set(reach)
+				w.expectPath(w.a, writing(values{n.ID + string(reach): "v"}), coord.PathOneRound)
+				w.a.Route(n).Set(cluster.Up)
+			}
+		}
+	}},
+}
+
+// largestRound makes the result follow the largest number of keys in the rounds of a.
+func (w *world) largestRound() *atomic.Int64 {
+	largest := new(atomic.Int64)
+	w.a.add(ofKind(coord.CallPrepareKeys), func(_ *rule, call *coord.Call, send func()) {
+		largest.Store(max(largest.Load(), int64(len(call.Round.Keys))))
+		send()
+	})
+	return largest
+}
+
+// laneScenarios are about which transactions share a round.
+var laneScenarios = []scenario{
+	{"transactions share rounds only with those on the same replicas", nil, func(w *world) {
+		const count = 300
+		w.spread()
+		largest := w.largestRound()
+		var reqs []request
+		for key, value := range numbered(count, "v") {
+			reqs = append(reqs, writing(values{key: value}))
+		}
+		w.a.submit(w.Context(), reqs...)()
+
+		stats := w.a.stats()
+		expect(w, "transactions in one round", stats.Paths[coord.PathOneRound], count)
+		expect(w, fmt.Sprint(stats.Commits, " commits are at most 30"), stats.Commits <= 30, true)
+		expect(w, "the rounds are small enough", largest.Load() <= coord.MaxRoundKeys, true)
+	}},
+	{"transactions on different replicas share a group with locks if they conflict", nil, func(w *world) {
+		near, far := w.spread()
+		w.expectX("10 9 8", together(w,
+			cluster.Transfer("x", near, 1), cluster.Transfer("x", far, 1), cluster.Transfer("x", near, 1))...)
+		expect(w, "commits", w.a.stats().Commits, 1)
+		expect(w, "transactions with locks", w.a.stats().Paths[coord.PathReplicaSets], 3)
+		w.expectValues(values{"x": "7", near: "2", far: "1"})
+	}},
+	{"a hot key with receipts fills rounds, and takes no locks", nil, func(w *world) {
+		const count = 200
+		largest := w.largestRound()
+		var reqs []request
+		for i := range count {
+			reqs = append(reqs, keyed(transfer(), fmt.Sprint(i)))
+		}
+		for i, r := range together(w, reqs...) {
+			w.expectX(fmt.Sprint(10-i), r)
+		}
+
+		expect(w, "bytes of records", w.a.stats().RecordBytes, 0)
+		expect(w, "commits", w.a.stats().Commits, count/(coord.MaxRoundKeys-2)+1)
+		if keys := largest.Load(); keys < coord.MaxRoundKeys-2 || keys > coord.MaxRoundKeys {
+			w.Errorf("the largest round has %d keys, want about %d, and no more", keys, coord.MaxRoundKeys)
+		}
+	}},
+	{"a member's large value fails no other member", nil, func(w *world) {
+		replies := together(w, transfer(), writing(values{"x": "5", "z": largeValue}), transfer())
+		w.expectX("10 9 5", replies...)
+		w.expectValues(values{"x": "4", "y": "12", "z": largeValue})
+	}},
+}
