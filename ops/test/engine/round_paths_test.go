@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 
@@ -84,9 +84,9 @@ func TestTxn_RoundsBeginWithTheUpgrade(t *testing.T) {
 // pathScenarios give a transaction each other reason to take locks.
 var pathScenarios = []scenario{
 	{"a transaction that only reads has no path", nil, func(w *world) {
-		rounds := w.a.count(ofKind(coord.CallPrepareKeys))
+		rounds := w.a.recordRounds()
 		w.a.mustTransact(snapshot("x", "y"))
-		expect(w, "calls of rounds", rounds.calls.Load(), 0)
+		expect(w, "rounds", len(rounds()), 0)
 		expect(w, "the transactions by path", w.a.stats().Paths, [coord.CommitPaths]uint64{})
 	}},
 	{"a range needs locks", nil, func(w *world) {
@@ -112,11 +112,11 @@ var pathScenarios = []scenario{
 		w.expectFree()
 	}},
 	{"a request that brings a large value tries no round", nil, func(w *world) {
-		rounds := w.a.count(ofKind(coord.CallPrepareKeys))
+		rounds := w.a.recordRounds()
 		req := writing(values{"x": largeValue})
 		req.Prepaid = len(largeValue)
 		w.expectPath(w.a, req, coord.PathLargeValue)
-		expect(w, "calls of rounds", rounds.calls.Load(), 0)
+		expect(w, "rounds", len(rounds()), 0)
 	}},
 	{"keys on different replicas need locks", nil, func(w *world) {
 		near, far := w.spread()
@@ -155,15 +155,9 @@ var pathScenarios = []scenario{
 	{"a key that another round keeps needs locks, after a second try", nil, func(w *world) {
 		other := w.b.submit(w.Context(), afterCheck(transfer(), func() { time.Sleep(moment) }))
 		time.Sleep(moment / 10)
-		var ballots []coord.Ballot
-		w.a.count(func(c *coord.Call) bool {
-			if c.Kind == coord.CallPrepareKeys {
-				ballots = append(ballots, c.Version.Ballot())
-			}
-			return false
-		})
+		rounds := w.a.recordRounds()
 		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathContention)["x"], "9")
-		expect(w, "rounds", len(slices.Compact(ballots)), 2)
+		expect(w, "rounds", len(rounds()), 2)
 		w.expectX("10", other()...)
 	}},
 	{"a stale replica needs locks, which repair it", nil, func(w *world) {
@@ -202,14 +196,21 @@ var pathScenarios = []scenario{
 	}},
 }
 
-// largestRound makes the result follow the largest number of keys in the rounds of a.
-func (w *world) largestRound() *atomic.Int64 {
-	largest := new(atomic.Int64)
-	w.a.add(ofKind(coord.CallPrepareKeys), func(_ *rule, call *coord.Call, send func()) {
-		largest.Store(max(largest.Load(), int64(len(call.Round.Keys))))
+// recordRounds returns a function that gives the number of keys in each round that has begun since, in no order.
+func (t *tap) recordRounds() (sizes func() []int) {
+	var mu sync.Mutex
+	rounds := map[*coord.Round]int{}
+	t.add(ofKind(coord.CallPrepareKeys), func(_ *rule, call *coord.Call, send func()) {
+		mu.Lock()
+		rounds[call.Round] = len(call.Round.Keys)
+		mu.Unlock()
 		send()
 	})
-	return largest
+	return func() []int {
+		mu.Lock()
+		defer mu.Unlock()
+		return slices.Collect(maps.Values(rounds))
+	}
 }
 
 // laneScenarios are about which transactions share a round.
@@ -217,7 +218,7 @@ var laneScenarios = []scenario{
 	{"transactions share rounds only with those on the same replicas", nil, func(w *world) {
 		const count = 300
 		w.spread()
-		largest := w.largestRound()
+		rounds := w.a.recordRounds()
 		var reqs []request
 		for key, value := range numbered(count, "v") {
 			reqs = append(reqs, writing(values{key: value}))
@@ -227,7 +228,7 @@ var laneScenarios = []scenario{
 		stats := w.a.stats()
 		expect(w, "transactions in one round", stats.Paths[coord.PathOneRound], count)
 		expect(w, fmt.Sprint(stats.Commits, " commits are at most 30"), stats.Commits <= 30, true)
-		expect(w, "the rounds are small enough", largest.Load() <= coord.MaxRoundKeys, true)
+		expect(w, "the rounds are small enough", slices.Max(rounds()) <= coord.MaxRoundKeys, true)
 	}},
 	{"transactions on different replicas share a group with locks if they conflict", nil, func(w *world) {
 		near, far := w.spread()
@@ -239,7 +240,7 @@ var laneScenarios = []scenario{
 	}},
 	{"a hot key with receipts fills rounds, and takes no locks", nil, func(w *world) {
 		const count = 200
-		largest := w.largestRound()
+		rounds := w.a.recordRounds()
 		var reqs []request
 		for i := range count {
 			reqs = append(reqs, keyed(transfer(), fmt.Sprint(i)))
@@ -250,7 +251,7 @@ var laneScenarios = []scenario{
 
 		expect(w, "bytes of records", w.a.stats().RecordBytes, 0)
 		expect(w, "commits", w.a.stats().Commits, count/(coord.MaxRoundKeys-2)+1)
-		if keys := largest.Load(); keys < coord.MaxRoundKeys-2 || keys > coord.MaxRoundKeys {
+		if keys := slices.Max(rounds()); keys < coord.MaxRoundKeys-2 || keys > coord.MaxRoundKeys {
 			w.Errorf("the largest round has %d keys, want about %d, and no more", keys, coord.MaxRoundKeys)
 		}
 	}},

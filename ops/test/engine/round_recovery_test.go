@@ -112,6 +112,8 @@ func overrulesHalfAccepted(id string) scenario {
 	}}
 }
 
+func copyX(found values) values { return values{"y": "copy of " + found["x"]} }
+
 func (s *side) writeAtOne(key string) error {
 	_, err := s.Engine().KV.Write(s.w.Context(), coord.WriteRequest{
 		Tenant: cluster.Tenant, Key: key, Value: []byte("one"), Level: coord.One,
@@ -215,6 +217,28 @@ var roundRecoveryScenarios = []scenario{
 	}},
 	readsHalfAccepted("n1"), readsHalfAccepted("n2"), readsHalfAccepted("n3"),
 	overrulesHalfAccepted("n1"), overrulesHalfAccepted("n2"), overrulesHalfAccepted("n3"),
+	{"a transaction that one node has accepted stays whole after all nodes lose power", nil, func(w *world) {
+		w.dieInRound(transfer(), w.Node("n1"))
+		for _, n := range w.Nodes() {
+			n.Restart()
+		}
+		w.b.Route(w.Node("n2")).Set(cluster.Rejected)
+		expect(w, "y", w.b.get("y"), "11")
+		w.b.Route(w.Node("n2")).Set(cluster.Up)
+		w.b.Route(w.Node("n1")).Set(cluster.Rejected)
+		expect(w, "x", w.b.get("x"), "9")
+	}},
+	{"the promise for a key that is only read outlasts a loss of power", nil, func(w *world) {
+		found := w.a.mustTransact(afterCheck(cluster.Transaction([]string{"x"}, []string{"y"}, copyX), func() {
+			for _, n := range w.Nodes() {
+				n.Restart()
+			}
+			w.b.put("x", "20")
+			expect(w, "y after the write", w.b.get("y"), "10")
+		}))
+		expect(w, "x in the last run", found["x"], "20")
+		w.expectValues(values{"y": "copy of 20"})
+	}},
 	{"a snapshot and a listing have all of a transaction that one node has accepted", nil, func(w *world) {
 		w.dieInRound(writing(values{"d/1": "new", "d/2": "new", "x": "new"}), w.Node("n1"))
 		w.b.Route(w.Node("n2")).Set(cluster.Rejected)

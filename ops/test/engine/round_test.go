@@ -140,6 +140,27 @@ var roundScenarios = slices.Concat(
 			}
 			w.expectValues(values{"x": "8", "y": "12"})
 		}},
+		{"five replicas take two round trips too", nil, func(w *world) {
+			w.Await(w.Add(w.NewNode()))
+			w.Await(w.Add(w.NewNode()))
+			w.Await(w.Resize(5))
+			w.Refresh()
+			w.a.put("z", "the tenant is cached")
+			w.expectCost(transfer(), cost{trips: 2, prepares: 3, accepts: 5, releases: 5, versions: 10})
+		}},
+		{"a replica that has missed a commit gets hints for all its keys", nil, func(w *world) {
+			missing := w.Node("n3")
+			time.Sleep(moment)
+			missing.SetReach(cluster.Rejected)
+			w.expectPath(w.a, transfer(), coord.PathOneRound)
+			missing.SetReach(cluster.Up)
+
+			time.Sleep(cluster.HintLifetime / 2)
+			expect(w, "replayed hints", w.a.Engine().Counters().HintsReplayed+w.b.Engine().Counters().HintsReplayed, 2)
+			for _, key := range []string{"x", "y"} {
+				expect(w, "the version of "+key, new(missing.Head(key)).Change(), w.versionOfX())
+			}
+		}},
 		{"a transaction without changes takes one round trip", nil, func(w *world) {
 			before := w.versionOfX()
 			w.expectCost(locking("x", "absent"), withoutChanges)

@@ -45,12 +45,10 @@ var tenantScenarios = []scenario{
 		w.expectValues(values{"x": "8", "y": "12"})
 	}},
 	{"a freeze waits for a commit in flight", nil, func(w *world) {
-		var slow *rule
-		done := w.a.submit(w.Context(), afterCheck(transfer(), func() { slow = w.a.delay(anyCall, 2*moment) }))
+		done := w.a.submit(w.Context(), afterCheck(transfer(), func() { w.a.delay(anyCall, 2*moment) }))
 		time.Sleep(moment)
 		w.setFrozen(true)
 		expect(w, "commits at the freeze", w.a.stats().Committed, 1)
-		slow.lift()
 		w.expectX("10", done()...)
 	}},
 	{"a freeze lets others end the transaction of a dead coordinator", nil, func(w *world) {
