@@ -85,6 +85,10 @@ func (w regions) request() regionalRequest {
 
 // prepare returns a request for a new key, which exists if the operation needs that.
 func (w regions) prepare(op operation) regionalRequest {
+	if w.path == withLocks {
+		time.Sleep(10 * roundTrip) // The last transaction unlocks its keys, and opens its record again.
+	}
+
 	r := w.request()
 	if op.reads {
 		w.Must(write(coord.Quorum)(r))
