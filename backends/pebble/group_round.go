@@ -216,8 +216,7 @@ func (g *group) release(w *writer, call *coord.Call) error {
 	if err := checkRoundsExist(g.epoch.current.Load()); err != nil {
 		return err
 	}
-	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
-	g.multiKey.Release(&key, call.Version.Ballot(), g.multiKey.on(w))
+	g.multiKey.Release(call, w.now.Clock, g.multiKey.on(w))
 	g.respondAfterCommit(call, response{})
 	return nil
 }

@@ -21,7 +21,7 @@ const (
 	wantedFor = 250 * time.Millisecond
 )
 
-// MultiKeyPromise is a replica's promise for all keys of a multi-key round. It is immutable.
+// MultiKeyPromise is a replica's promise for all keys of a multi-key round. Its exported fields never change.
 type MultiKeyPromise struct {
 	coord.PromisedKeys
 	Ballot coord.Ballot
@@ -31,6 +31,7 @@ type MultiKeyPromise struct {
 	first    int64         // first is coord.Round.First.
 	recovers bool          // recovers is coord.Round.Recovers.
 	due      time.Duration // due is the running time from which the promise is overdue.
+	accepted bool          // accepted is set once the replica has stored the round's proposal.
 }
 
 // position returns the position of the promise's key number i.
@@ -330,6 +331,7 @@ func (m *MultiKeyPromises) Store(call *coord.Call, keys []Key, now time.Duration
 	if m.byKey[keys[0].Position] == nil {
 		m.promise(call, nil, now, disk)
 	}
+	m.byKey[keys[0].Position].accepted = true
 
 	for i := range keys {
 		incoming := &call.Round.Keys[i].Version.Head
@@ -366,13 +368,25 @@ func (m *MultiKeyPromises) promise(call *coord.Call, replaced []*MultiKeyPromise
 	disk.Keep(p)
 }
 
-// Release ends the promise that has a key, if it has exactly the ballot. Any other promise belongs to a recovery, or
-// to a later transaction.
-func (m *MultiKeyPromises) Release(key *coord.Position, ballot coord.Ballot, disk Disk) {
-	if p := m.byKey[*key]; p != nil && p.Ballot == ballot {
-		m.replace([]*MultiKeyPromise{p}, nil)
-		disk.Remove(p)
+// Release ends the promise that has the key of a coord.CallReleaseKeys, if it has exactly the call's ballot. Any other
+// promise belongs to a recovery, or to a later transaction. The call has coord.IntentPropose if its round has committed
+// a proposal. Release needs no commit.
+func (m *MultiKeyPromises) Release(call *coord.Call, now time.Duration, disk Disk) {
+	p := m.byKey[coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}]
+	if p == nil || p.Ballot != call.Version.Ballot() {
+		return
 	}
+
+	// A slow read may have asked another replica before the proposal came there. If this one has missed the proposal,
+	// only a warning keeps that read from reporting the expiry of a value that the round has extended.
+	if call.Intent == coord.IntentPropose && !p.accepted {
+		for i := range p.Keys {
+			key := p.position(i)
+			m.single.warn(&key, p.Ballot.Timestamp, now)
+		}
+	}
+	m.replace([]*MultiKeyPromise{p}, nil)
+	disk.Remove(p)
 }
 
 // Void ends the promises that protect nothing any more: those from before coord.Topology.PromisesFrom, those of a

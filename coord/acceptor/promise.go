@@ -258,6 +258,19 @@ func (p *Promises) accept(key *coord.Position, h *coord.Head, undecided int64, n
 	}, now)
 }
 
+// warn makes Report tell of a change that this replica has missed, although it has promised the change's timestamp.
+// After a restart, what the replica has stored for that promise gives the same warning.
+func (p *Promises) warn(key *coord.Position, undecided int64, now time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	known := p.find(key)
+	known.undecided = max(known.undecided, undecided)
+	known.undecidedBefore = max(known.undecidedBefore, undecided)
+	known.superseded = false
+	p.remember(key, known, now)
+}
+
 // Release lets other proposers prepare a key at once, because nothing will be proposed under ballot b.
 func (p *Promises) Release(key *coord.Position, b coord.Ballot) {
 	p.mu.Lock()
@@ -293,7 +306,12 @@ func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (c
 		p.bound = timestamp + int64(promiseLead) // The lead spares the next promises a write to disk.
 		cover.Stored = p.bound
 	}
+	p.remember(key, made, now)
+	return cover
+}
 
+// remember puts a promise into memory. The caller holds mu.
+func (p *Promises) remember(key *coord.Position, made promise, now time.Duration) {
 	if now-p.rotatedAt > promiseMemory || len(p.recent) >= maxPromises {
 		p.rotate(key, now) // Evicting old promises bounds the memory.
 	}
@@ -307,7 +325,6 @@ func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (c
 	}
 	p.recent[*key] = made
 	p.size.Store(int64(len(p.recent) + len(p.older)))
-	return cover
 }
 
 // rotate evicts the older generation of promises, and starts a new one. The key renewing is about to get a new

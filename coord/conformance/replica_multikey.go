@@ -404,6 +404,13 @@ func promiseIsUndecided(c *replicaCase) {
 	check("with a promise", at+1)
 	c.passes(r, coord.CallReleaseKeys)
 	check("after the release", 0)
+
+	missed := transaction(at+2, "k")
+	c.passes(missed, coord.CallPrepareKeys)
+	release := missed.call(coord.CallReleaseKeys)
+	release.Intent = coord.IntentPropose
+	c.wantError("release", c.do(release).Err, nil)
+	check("after the release of a proposal that the replica has missed", at+2)
 }
 
 func promiseSurvives(c *replicaCase) {

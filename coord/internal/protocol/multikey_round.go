@@ -130,8 +130,17 @@ func (m *MultiKey) propose(keys []coord.RoundKey, reserve coord.Reserve, now Ins
 // or if it has decided all of its keys.
 func (m *MultiKey) release(fx *Effects) {
 	for i := range m.round.contacted.all() {
-		fx.call(coord.CallReleaseKeys, 0, phaseRelease, i)
+		m.sendRelease(i, fx)
 	}
+}
+
+// sendRelease tells replica i whether the round has committed a proposal, which that replica may have missed.
+func (m *MultiKey) sendRelease(i int, fx *Effects) {
+	var intent coord.Intent
+	if m.round.proposal != nil {
+		intent = coord.IntentPropose
+	}
+	fx.call(coord.CallReleaseKeys, intent, phaseRelease, i)
 }
 
 // noteReturned repeats a release that has overtaken a prepare or a proposal. That call may have made a promise again,
@@ -148,7 +157,7 @@ func (m *MultiKey) noteReturned(phase Phase, i int, fx *Effects) {
 
 	r.inFlight[i]--
 	if r.inFlight[i] == 0 && r.overtaken.has(i) {
-		fx.call(coord.CallReleaseKeys, 0, phaseRelease, i)
+		m.sendRelease(i, fx)
 	}
 }
 

@@ -173,7 +173,7 @@ func (n *simReplica) commit(call *simCall) {
 	case call.kind == coord.CallPrepare:
 		n.prepare(call)
 	case call.kind == coord.CallReleaseKeys:
-		n.multiKey.Release(&call.key.position, call.version.Ballot(), &n.disk)
+		n.multiKey.Release(call.content(), n.elapsed(), &n.disk)
 	case call.keys != nil:
 		n.decideRound(call)
 	case !call.settled:

@@ -69,6 +69,14 @@ func (n *simReplica) guard(call *simCall) error {
 	return n.multiKey.Guard(&coord.Call{Kind: call.kind, Intent: call.intent}, &call.key.position, n.elapsed())
 }
 
+// content returns a call of a multi-key round as the acceptor receives it.
+func (call *simCall) content() *coord.Call {
+	return &coord.Call{
+		Kind: call.kind, Intent: call.intent, Keyspace: call.key.tenant, Key: call.key.key, Token: call.key.token,
+		Epoch: call.epoch, Version: call.version, Hold: call.hold, Round: call.keys,
+	}
+}
+
 // decideRound handles the prepare or accept of a multi-key round, in one commit.
 func (n *simReplica) decideRound(call *simCall) {
 	s := n.s
@@ -77,10 +85,7 @@ func (n *simReplica) decideRound(call *simCall) {
 		call.err = n.fresh(call)
 	}
 	if call.err == nil {
-		content := &coord.Call{
-			Kind: call.kind, Intent: call.intent, Keyspace: call.key.tenant, Epoch: call.epoch, Version: call.version,
-			Hold: call.hold, Round: call.keys,
-		}
+		content := call.content()
 		keys := make([]acceptor.Key, len(call.multi.keys))
 		for i, k := range call.multi.keys {
 			keys[i] = acceptor.Key{Position: k.position, Held: &n.data[k.index].version.Head, Mark: n.lowWaterMark(k)}
