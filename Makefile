@@ -16,7 +16,7 @@ SIM       = ./coord/internal/sim
 CLUSTER   = ./ops/test/cluster
 # The large packages whose quick tests run in virtual time, with the longest first.
 VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine ./coord/engine ./ops/test/operations $(SIM)
-FIND_BUGS = $(CLUSTER) ./ops/test/engine $(SIM) ./ops/test/operations ./ops/internal/backup/undo
+FIND_BUGS = $(CLUSTER) ./ops/test/engine $(SIM) ./ops/test/operations ./ops/internal/backup/undo ./backends/pebble
 RACE     ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient \
 	./ops/test/support/virtualtime
 PARALLEL ?= 3

@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"testing"
@@ -67,8 +68,15 @@ func afterCrash(t *testing.T, disk *vfs.MemFS) *Node {
 	return openTestNode(t, NodeOptions{FS: disk.CrashClone(vfs.CrashCloneCfg{}), Sync: true})
 }
 
-// The power fails at each write and sync of the log, and keeps a random part of what is not synced.
 func TestPowerLossKeepsAllOrNoneOfAnAccept(t *testing.T) {
+	for _, flaw := range flawsAfterPowerLoss(t) {
+		t.Error(flaw)
+	}
+}
+
+// flawsAfterPowerLoss lets the power fail at each write and sync of the log during an accept, and keeps a random part
+// of what is not synced. It returns what is wrong with the nodes that start afterwards.
+func flawsAfterPowerLoss(t *testing.T) (flaws []string) {
 	virtualtime.Test(t, func(t *testing.T) {
 		disk := vfs.NewCrashableMem()
 		var crashes []*vfs.MemFS
@@ -98,7 +106,7 @@ func TestPowerLossKeepsAllOrNoneOfAnAccept(t *testing.T) {
 			stored := read(after, keys[0]).Held.Exists()
 			for _, key := range keys {
 				if got := read(after, key); got.Held.Exists() != stored || (got.Promise != coord.NoPromise) != stored {
-					t.Errorf("key %s has %s and promise %d", key, &got.Held.Head, got.Promise)
+					flaws = append(flaws, fmt.Sprintf("key %s has %s and promise %d", key, &got.Held.Head, got.Promise))
 				}
 			}
 			whole = append(whole, stored)
@@ -107,6 +115,7 @@ func TestPowerLossKeepsAllOrNoneOfAnAccept(t *testing.T) {
 			t.Errorf("the accept has survived these power losses: %v, want the last and not the first", whole)
 		}
 	})
+	return flaws
 }
 
 func TestReleaseLeavesTheDiskWithTheNextCommit(t *testing.T) {

@@ -32,7 +32,8 @@ type sim struct {
 	clients        []*simClient
 	idle           int // clients that have stopped
 	healed         bool
-	withoutHints   bool // missed versions are not delivered late
+	withoutHints   bool      // missed versions are not delivered late
+	schedule       *schedule // nil unless a script chooses the order of calls
 
 	asked    int   // attempts that clients have made
 	attempts int   // attempts that have reached a coordinator
@@ -204,6 +205,9 @@ const maxSimEvents = 5_000_000
 
 // run runs the seed until its end, or until the first violation.
 func (s *sim) run() {
+	if s.swarm.script != nil {
+		s.swarm.script(s)
+	}
 	for s.violation == nil && s.idle < len(s.clients) {
 		if !s.step() {
 			s.violate(nil, "engine", "nothing is left to happen, but %d clients wait", len(s.clients)-s.idle)

@@ -11,7 +11,7 @@ import (
 // learn records that a client's request at quorum has found a change, with or without a live value.
 func (r *simRequest) learn(id coord.ChangeID, live bool) {
 	change := r.key.changes[id]
-	if change == nil || r.client == nil {
+	if change == nil || (r.client == nil && r.s.schedule == nil) {
 		return
 	}
 	if !live && change.request != nil && change.request.ttl != 0 && !r.s.healed { // healing sets the clocks

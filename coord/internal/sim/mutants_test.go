@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"strconv"
 	"strings"
@@ -86,6 +87,29 @@ var plantedBugs = []plantedBug{
 	{mutant.EditsThrough, "a conditional operation ignores a lock", "locks"},
 	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
 	{mutant.StaleFactor, "a tenant's replication factor is taken from an outdated cache", "changes"},
+	{mutant.ReadKeysFree, "an accept ends the promise for the keys that a transaction only reads", "rounds"},
+	{mutant.LowRoundBallot, "a replica promises a multi-key ballot that is too low", "rounds"},
+	{mutant.RoundPassesLock, "a transaction gets a promise for a locked key", "rounds"},
+	{mutant.PromiseNotKept, "a multi-key promise does not reach the disk", "roundsWithRestarts"},
+	{mutant.PromiseEndsWithRelease, "a multi-key promise makes no promise for each key", "olderWriteAroundRound"},
+	{mutant.RoundTrustsHighest, "a transaction builds on a version that only a minority holds", "rounds"},
+	{mutant.RoundTrustsExpired, "a transaction reports an expiry while an update may extend it", "expiryBesideUpdate"},
+	{mutant.AcceptsSome, "a replica accepts a round of which it stores only some versions", "rounds"},
+	{mutant.ReleasesAtAccept, "an accept ends its multi-key promise", "rounds"},
+	{mutant.AcceptsBare, "a replica accepts a round without a promise", "rounds"},
+	{mutant.ReleasesInDoubt, "a transaction releases its promises after a failed proposal", "rounds"},
+	{mutant.ReleasesAny, "a release ends the promise of another ballot", "rounds"},
+	{mutant.RunsAgainInDoubt, "a transaction takes a failed proposal for lost", "rounds"},
+	{mutant.WritesPassRound, "plain writes pass a multi-key promise", "rounds"},
+	{mutant.UpdatesPassRound, "conditional writes pass a multi-key promise", "rounds"},
+	{mutant.CopiesAlone, "a read writes back one version of an undecided round", "rounds"},
+	{mutant.ExpiryIgnoresRound, "a read reports an expiry beside a multi-key promise", "expiryBesideRound"},
+	{mutant.ReleaseHidesProposal, "a release ends the warning of a proposal that was missed", "releaseBeforeAccept"},
+	{mutant.NobodyRecovers, "a request that meets an overdue promise starts no recovery", "rounds"},
+	{mutant.RecoversOneKey, "a recovery takes over a promise without all of its keys", "rounds"},
+	{mutant.RecoveryTrustsMajority, "a recovery skips a key on which a majority agrees", "rounds"},
+	{mutant.RecoveryGivesUp, "a recovery that fails releases its promises", "rounds"},
+	{mutant.ProposesBelowWrite, "a rejected write goes on with a ballot below its version", "transactions"},
 }
 
 // directions change the configuration that a seed has drawn, so that a run
@@ -113,6 +137,38 @@ var directions = map[string]func(*swarm, dice){
 	"restarts":              restarts,
 	"returns":               returns,
 	"transactions":          transactions,
+	"rounds":                rounds,
+	"roundsWithRestarts":    roundsWithRestarts,
+}
+
+func init() { maps.Copy(directions, schedules) }
+
+// rounds strands many transactions on few keys, among all other kinds of request. Clocks nearly agree.
+func rounds(w *swarm, d dice) {
+	transactions(w, d)
+	w.tenants = []int{int(d.pick(3, 3, 5))}
+	w.nodes = 5
+	w.keys = 3
+	w.coordinators = 3
+	w.churn = 0
+	w.collect = 0
+	w.updates = 0.3
+	w.locks = d.pick(0, 0.2)
+	w.onlyRead = 0.3
+	w.strands = 0.4
+	w.skew = min(w.skew, 50*time.Millisecond)
+	w.wrong = 0
+	for _, k := range []faultKind{faultNodeClock, faultCoordinatorClock, faultNodeCrash} {
+		w.on[k] = false
+		w.every[k] = 0
+	}
+}
+
+// roundsWithRestarts restarts storage nodes while they have multi-key promises.
+func roundsWithRestarts(w *swarm, d dice) {
+	rounds(w, d)
+	w.on[faultNodeCrash] = true
+	w.every[faultNodeCrash] = time.Second
 }
 
 // updates makes most operations conditional, on few keys, while messages are lost and delayed.

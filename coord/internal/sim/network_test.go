@@ -96,6 +96,9 @@ func (call *simCall) happen() {
 // depart sends a call to its node. It may be lost.
 func (call *simCall) depart() {
 	s := call.s
+	if s.schedule.intercepts(call) {
+		return
+	}
 	if s.strikes(faultRejection) {
 		call.err = errSimBusy
 		call.stage = callReturns

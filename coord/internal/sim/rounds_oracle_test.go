@@ -196,7 +196,7 @@ func (s *sim) checkPrepared(r *simRound, found []coord.State) {
 	}
 
 	if t.open() {
-		moment = s.figures.events
+		moment = s.steps
 	}
 	for i, k := range r.keys {
 		for _, chosen := range slices.Backward(k.chosen) {
@@ -306,7 +306,7 @@ func (s *sim) decideTransaction(t *simTransaction, r *simRound, n *simReplica) {
 func (s *sim) noteStored(n *simReplica, k *simKey, v *record, epoch uint64) {
 	head := &v.version.Head
 	if v.storedAt == 0 {
-		v.storedAt = s.figures.events
+		v.storedAt = s.steps
 	}
 	if r := v.round; r != nil && r.transaction != nil && r.transaction.open() {
 		if state, _ := n.multiKey.State(&k.position, head, n.elapsed); state == coord.NoPromise {
@@ -337,7 +337,7 @@ func (s *sim) noteStored(n *simReplica, k *simKey, v *record, epoch uint64) {
 		}
 	}
 	if last := len(k.chosen) - 1; last < 0 || compareIdentity(head, k.chosen[last].head) > 0 {
-		k.chosen = append(k.chosen, chosenVersion{head, s.figures.events})
+		k.chosen = append(k.chosen, chosenVersion{head, s.steps})
 	}
 }
 

@@ -104,7 +104,7 @@ func (t *simTransaction) begin(c *simCoordinator) {
 	s := t.s
 	s.asked++
 	s.tick++
-	t.began = s.figures.events
+	t.began = s.steps
 	keys := make([]coord.RoundKey, len(t.parts))
 	for i, part := range t.parts {
 		part.called = s.tick

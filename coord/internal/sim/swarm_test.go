@@ -90,6 +90,8 @@ type swarm struct {
 	large        float64       // share of plain writes whose value does not come with a promise
 	sweep        time.Duration // mean time between sweeps of a node's overdue promises; 0: none
 
+	script func(*sim) // runs before the clients, unless it is nil
+
 	skew  time.Duration // coordinators' and replicas' clocks differ by up to this
 	wrong time.Duration // coordinators' clocks are also wrong by up to this, for the whole run
 	drift int64         // all clocks also drift by up to this many parts per million

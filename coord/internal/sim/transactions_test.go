@@ -161,7 +161,10 @@ func (s *sim) checkUsable(k *simKey) {
 	c := s.coordinators[k.index%len(s.coordinators)]
 	for _, kind := range []requestKind{requestGet, requestPut} {
 		for s.violation == nil {
-			r := s.request(c, k, kind)
+			r := s.newOwnRequest(k, kind)
+			r.attempt(c, r.level)
+			for s.violation == nil && !r.ended && s.step() {
+			}
 			if s.now > limit {
 				s.violate(k, "liveness", "promises hold up the key for more than %v: %v", recoveryTime, r.err)
 			}
@@ -173,8 +176,8 @@ func (s *sim) checkUsable(k *simKey) {
 	}
 }
 
-// request makes a request of the simulator's own at quorum, and runs until it has ended.
-func (s *sim) request(c *simCoordinator, k *simKey, kind requestKind) *simRequest {
+// newOwnRequest returns a request of the simulator's own at quorum, which begins now.
+func (s *sim) newOwnRequest(k *simKey, kind requestKind) *simRequest {
 	r := s.newRequest(k, nil)
 	r.kind = kind
 	r.level = coord.Quorum
@@ -183,9 +186,6 @@ func (s *sim) request(c *simCoordinator, k *simKey, kind requestKind) *simReques
 	}
 	s.tick++
 	r.called = s.tick
-	r.attempt(c, r.level)
-	for s.violation == nil && !r.ended && s.step() {
-	}
 	return r
 }
 

@@ -17,6 +17,7 @@ type world struct {
 	now    protocol.Instant
 	events []event // a binary heap; the earliest event is first
 	serial uint64
+	steps  int64     // counts the events that have begun
 	epoch  time.Time // wall clock time at instant 0
 }
 
@@ -95,6 +96,7 @@ func (w *world) step() bool {
 		q[i] = e
 	}
 	w.now = first.at
+	w.steps++
 	first.what.happen()
 	return true
 }

@@ -8,7 +8,7 @@ package mutant
 var Planted Bug
 
 // Bug is one bug that can be planted.
-type Bug uint8
+type Bug uint16
 
 // The bugs. None stands for an engine without any.
 const (
@@ -157,6 +157,31 @@ const (
 	ReusesLogs
 	ErasesUnderSnapshot
 	SettlesUnrepaired
+	ReadKeysFree
+	LowRoundBallot
+	RoundPassesLock
+	PromiseNotKept
+	PromiseNotStored
+	PromiseEndsWithRelease
+	RoundTrustsHighest
+	RoundTrustsExpired
+	AcceptsSome
+	TornAccept
+	ReleasesAtAccept
+	AcceptsBare
+	ReleasesInDoubt
+	ReleasesAny
+	RunsAgainInDoubt
+	WritesPassRound
+	UpdatesPassRound
+	CopiesAlone
+	ExpiryIgnoresRound
+	ReleaseHidesProposal
+	NobodyRecovers
+	RecoversOneKey
+	RecoveryTrustsMajority
+	RecoveryGivesUp
+	ProposesBelowWrite
 	LockRenames
 	LockTicksClock
 	BatchHidesLock
