@@ -1,0 +1,7 @@
+//go:build soak
+
+package commands
+
+import "testing"
+
+func TestManyKillsLeaveTransactionsWhole(t *testing.T) { killDuringTransfers(t, 20) }
