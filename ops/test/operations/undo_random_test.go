@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -42,6 +43,7 @@ type modelKey struct {
 	held     bool // held is set if a backup holds the last good write.
 	damaged  bool
 	conflict bool
+	inDoubt  bool // inDoubt is set if a write of the key has a line without a version, which may cause a conflict.
 }
 
 func (k *modelKey) write(subject, value string) {
@@ -64,11 +66,14 @@ type deploySite struct {
 	clients map[[2]string][]*client.Client // clients has a client of each coordinator, by subject and tenant.
 	model   map[[2]string]*modelKey        // model is by tenant and key.
 	closers []func() error
+	// muted is the coordinator whose log takes no more lines, as after the death of its process.
+	muted atomic.Pointer[engine.Coordinator]
 }
 
 var (
 	deploySubjects = []string{badSubject, "checkout", "billing"}
-	deployTenants  = []string{"acme", "globex"}
+	// The transactions of the first tenant commit in one round. The second has two replicas, and so needs locks.
+	deployTenants = []string{"acme", "globex"}
 )
 
 func (s *deploySite) tokenFile(token certs.Token) string {
@@ -91,6 +96,9 @@ func (s *deploySite) serve(e *engine.Coordinator) {
 	s.Must(err)
 	s.logs = append(s.logs, file.Name())
 	log := writelog.New(func(lines []byte) error {
+		if s.muted.Load() == e {
+			return nil
+		}
 		_, err := file.Write(lines)
 		return err
 	}, time.Now)
@@ -136,6 +144,7 @@ func (s *deploySite) writeAtRandom(subject string) {
 	c := clients[s.Rand.IntN(len(clients))]
 
 	var steps []client.Step
+	var written []*modelKey
 	for _, i := range s.Rand.Perm(keys)[:1+s.Rand.IntN(3)] {
 		name := [2]string{tenant, fmt.Sprint("key-", i)}
 		if s.model[name] == nil {
@@ -148,9 +157,18 @@ func (s *deploySite) writeAtRandom(subject string) {
 		}
 		s.model[name].write(subject, string(step.Value))
 		steps = append(steps, step)
+		written = append(written, s.model[name])
 	}
 
 	switch step := steps[0]; {
+	case len(steps) > 1 && tenant == deployTenants[0] && s.Rand.IntN(8) == 0:
+		s.commitInDoubt(c, steps, s.cutOff)
+		s.Reconnect()
+		s.CheckPromisesEnd()
+		time.Sleep(5 * time.Second) // The coordinator notices that the nodes are back.
+		for _, k := range written {
+			k.inDoubt = true
+		}
 	case len(steps) > 1:
 		_, err := c.Commit(s.Context(), client.TransactRequest{Then: steps})
 		s.Must(err)
@@ -162,6 +180,34 @@ func (s *deploySite) writeAtRandom(subject string) {
 	// Without a pause, the next write can meet a transaction's lock, whose line then lacks the version.
 	if s.Rand.IntN(4) > 0 {
 		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// commitInDoubt sends a transaction that a majority accepts, but whose coordinator never learns of that because of a
+// fault. So only a recovery can complete it.
+func (s *deploySite) commitInDoubt(c *client.Client, steps []client.Step, fault func(*cluster.Coordinator)) {
+	failure := make(chan error, 1)
+	go func() {
+		time.Sleep(time.Second) // Earlier writes reach their last replica meanwhile.
+		_, err := c.Commit(s.Context(), client.TransactRequest{Then: steps})
+		failure <- err
+	}()
+
+	round := s.StopRound(false, 2*time.Second)
+	if round == nil {
+		s.Fatalf("the transaction has had no round: %v", <-failure)
+	}
+	round.Deliver(2)
+	fault(round.Coordinator)
+	round.Drop()
+	if err := <-failure; err == nil {
+		s.Errorf("the interrupted transaction has succeeded")
+	}
+}
+
+func (s *deploySite) cutOff(co *cluster.Coordinator) {
+	for _, n := range s.Nodes() {
+		co.Route(n).Set(cluster.Rejected)
 	}
 }
 
@@ -203,7 +249,7 @@ func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
 		if string(found.Value) != want {
 			s.Errorf("%v is %q, want %q; the model has %+v, and the conflict is %q", name, found.Value, want, k, reason)
 		}
-		versionless := strings.Contains(reason, "without a version")
+		versionless := k.inDoubt || strings.Contains(reason, "without a version")
 		if k.conflict != (reason != "") && !versionless {
 			s.Errorf("%v has the conflict %q, but the model has %+v", name, reason, k)
 		}
@@ -211,8 +257,8 @@ func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
 	return actions
 }
 
-// tryBadDeploy lets good writers and a bad one write at random between minute backups, and undoes the bad one.
-func tryBadDeploy(t *testing.T, seed uint64) error {
+// tryOnDeploySite runs a scenario on a new deploySite.
+func tryOnDeploySite(t *testing.T, seed uint64, scenario func(*deploySite)) error {
 	s := &deploySite{dir: t.TempDir(), clients: map[[2]string][]*client.Client{}, model: map[[2]string]*modelKey{}}
 	s.store = backuptest.EmptyStore(t)
 	return cluster.Try(t, cluster.Config{Seed: seed, Latency: time.Millisecond}, func(c *cluster.Cluster) {
@@ -222,7 +268,8 @@ func tryBadDeploy(t *testing.T, seed uint64) error {
 				s.Must(closer())
 			}
 		}()
-		s.create(3, deployTenants...)
+		s.create(3, deployTenants[0])
+		s.create(2, deployTenants[1])
 		for _, id := range deployTenants {
 			_, err := s.Engine().Tenants.SetTenant(s.Context(), id, coord.SettingsChange{Audit: new(true)})
 			s.Must(err)
@@ -231,7 +278,13 @@ func tryBadDeploy(t *testing.T, seed uint64) error {
 			s.serve(co.Engine())
 		}
 		time.Sleep(5 * time.Second) // All coordinators learn of the setting.
+		scenario(s)
+	})
+}
 
+// tryBadDeploy lets good writers and a bad one write at random between minute backups, and undoes the bad one.
+func tryBadDeploy(t *testing.T, seed uint64) error {
+	return tryOnDeploySite(t, seed, func(s *deploySite) {
 		for range 30 {
 			s.writeAtRandom("checkout")
 		}
@@ -244,6 +297,9 @@ func tryBadDeploy(t *testing.T, seed uint64) error {
 			to = s.backUpAll()
 		}
 
+		if commits := s.Commits(); commits.Paths[coord.PathOneRound] == 0 || commits.WithLocks() == 0 {
+			s.Errorf("the run lacks a kind of commit: %v", commits)
+		}
 		first := s.undoAndCompare(from, to)
 		if first[undo.ActionRestore] == 0 || first[undo.ActionDelete] == 0 || first[undo.ActionConflict] == 0 {
 			s.Errorf("the run lacks an action: %v", first)
@@ -260,4 +316,60 @@ func TestBackup_UndoBySubjectKeepsEveryGoodWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+// A recovery writes no line. So the transaction of a coordinator that has died has none, and that of a coordinator that
+// was cut off has lines without a version. The undo must not pass over either in silence.
+func TestBackup_UndoNoticesARecoveredTransaction(t *testing.T) {
+	for name, dies := range map[string]bool{"cut off": false, "dead": true} {
+		t.Run(name, func(t *testing.T) {
+			if err := tryOnDeploySite(t, 1, func(s *deploySite) { s.undoRecoveredTransaction(dies) }); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
+}
+
+func (s *deploySite) undoRecoveredTransaction(coordinatorDies bool) {
+	tenant := deployTenants[0]
+	bad := s.clients[[2]string{badSubject, tenant}]
+	from := s.backUpAll()
+	s.Must(bad[1].Put(s.Context(), "logged", []byte("bad")))
+	steps := []client.Step{
+		{Kind: client.StepWrite, Key: "x", Value: []byte("bad")}, {Kind: client.StepWrite, Key: "y", Value: []byte("bad")},
+	}
+	s.commitInDoubt(bad[0], steps, func(co *cluster.Coordinator) {
+		s.cutOff(co)
+		if coordinatorDies {
+			s.muted.Store(co.Engine())
+			co.Crash()
+		}
+	})
+	s.Reconnect()
+	s.CheckPromisesEnd()
+	s.expect("there were recoveries", s.Commits().Recoveries > 0, "true")
+
+	actions := map[string]undo.Action{}
+	options := undo.Options{
+		From: from, To: s.backUpAll(), Subject: badSubject, Logs: s.logs, SkipConflicts: true,
+		Each: func(d *undo.Decision) error {
+			actions[d.Key] = d.Action
+			return nil
+		},
+	}
+	_, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, options, progress.Silent{})
+	if !coordinatorDies {
+		s.Must(err)
+		s.expect("actions", actions, "map[logged:delete x:conflict y:conflict]")
+		return
+	}
+
+	if err == nil || !strings.Contains(err.Error(), "the log breaks off") {
+		s.Errorf("the undo has ended with %v, want a gap", err)
+	}
+	options.AcceptGaps = true
+	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, options, progress.Silent{})
+	s.Must(err)
+	s.expect("actions", actions, "map[logged:delete]")
+	s.expect("unexplained versions", report.Unexplained, "2")
 }
