@@ -3,6 +3,7 @@ package operations_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,7 +78,11 @@ func TestCatalog_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 			e := co.Engine()
 			all.Go(func() {
 				for range transactions {
-					_, err := e.Transactions.Transact(w.Context(), cluster.Transfer(co.ID+"x", co.ID+"y", 1))
+					// Only a transaction with locks has a record, and large values need locks.
+					large := strings.Repeat("v", coord.ShortValueBytes+1)
+					req := cluster.OnRanges(cluster.Values{co.ID + "x": large, co.ID + "y": large}, nil)
+					req.Prepaid = 2 * len(large)
+					_, err := e.Transactions.Transact(w.Context(), req)
 					if err != nil {
 						t.Errorf("%s: %v", co.ID, err)
 					}

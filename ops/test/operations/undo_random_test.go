@@ -334,7 +334,7 @@ func (s *deploySite) undoRecoveredTransaction(coordinatorDies bool) {
 	tenant := deployTenants[0]
 	bad := s.clients[[2]string{badSubject, tenant}]
 	from := s.backUpAll()
-	s.Must(bad[1].Put(s.Context(), "logged", []byte("bad")))
+	s.Must(bad[0].Put(s.Context(), "logged", []byte("bad")))
 	steps := []client.Step{
 		{Kind: client.StepWrite, Key: "x", Value: []byte("bad")}, {Kind: client.StepWrite, Key: "y", Value: []byte("bad")},
 	}

@@ -61,12 +61,20 @@ type weighedCall struct {
 
 func (w weighed) Do(call *coord.Call) {
 	w.scale.written.Add(int64(len(call.Version.Value)))
+	if call.Round != nil {
+		for _, k := range call.Round.Keys {
+			w.scale.written.Add(int64(len(k.Version.Value)))
+		}
+	}
 	call.Caller = weighedCall{call.Caller, w.scale}
 	w.Replica.Do(call)
 }
 
 func (w weighedCall) Done(call *coord.Call) {
 	w.scale.fetched.Add(int64(len(call.Held.Value)))
+	for _, report := range call.Reports {
+		w.scale.fetched.Add(int64(len(report.Held.Value)))
+	}
 	w.Caller.Done(call)
 }
 

@@ -359,8 +359,8 @@ func TestLocksLeaveFewTombstones(t *testing.T) {
 		for round := range 10 {
 			key := fmt.Sprint("k", round)
 			steps := []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: key, Delta: 1}}
-			for i := range 50 {
-				steps = append(steps, deletion(longName(50*round+i)))
+			for i := range coord.MaxRoundKeys { // Fewer keys would need no locks.
+				steps = append(steps, deletion(longName(coord.MaxRoundKeys*round+i)))
 			}
 			r.want("a transaction", r.transact(key, steps...), "")
 			r.want("a retry", r.transact(key, steps...), "")

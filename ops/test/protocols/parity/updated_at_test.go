@@ -44,7 +44,7 @@ func (c *httpClient) updatedAt() time.Time {
 func TestOnlyAWriteMovesTheTimeOfAKey(t *testing.T) {
 	t.Parallel()
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		c := newCluster(t, cluster.Config{}, 1)
+		c := newCluster(t, cluster.Config{ReplicationFactor: 2}, 1) // With an even factor, transactions take locks.
 		api := connectHTTP(newSite(t, c, c.Engine(), settings{}), "").(*httpClient)
 		for _, condition := range [][]string{nil, {"If-Match", "*"}} {
 			r, _, _ := api.do("PUT", tenantPath+"/keys/k", "v", condition...)

@@ -1,0 +1,60 @@
+package parity
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+func TestTransactionsOfEveryKindCommitInOneRound(t *testing.T) {
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, cluster.Config{Latency: time.Millisecond}, 1)
+		s := newSite(t, c, c.Engine(), settings{})
+		redis := connectRedis(s, "").(*redisClient)
+		stub := pb.NewCoordinatorServiceClient(dialGRPC(s))
+		transact := func(idempotencyKey string) {
+			must.Value(stub.Transact(s.Context(), &pb.TransactRequest{
+				TenantId: cluster.Tenant, IdempotencyKey: idempotencyKey, Then: []*pb.Step{
+					{Kind: pb.Step_KIND_INCREMENT, Key: "x", Delta: 1},
+					{Kind: pb.Step_KIND_INCREMENT, Key: "y", Delta: 1},
+				},
+			}))(t)
+		}
+		const script = `redis.call('INCR', KEYS[1]) return redis.call('INCR', 'y')`
+
+		done := 0
+		for name, incrementBoth := range map[string]func(){
+			"a transaction":                         func() { transact("") },
+			"a transaction with an idempotency key": func() { transact("once") },
+			"a block":                               func() { redis.block([]string{"INCR", "x"}, []string{"INCR", "y"}) },
+			"a watched block": func() {
+				redis.do("WATCH", "x", "unchanged")
+				redis.block([]string{"INCR", "x"}, []string{"INCR", "y"})
+			},
+			"a script":                         func() { redis.do("EVAL", script, "2", "x", "y") },
+			"a script with a key outside KEYS": func() { redis.do("EVAL", script, "1", "x") },
+		} {
+			before := c.Commits()
+			incrementBoth()
+			time.Sleep(10 * time.Millisecond) // The releases reach the replicas.
+
+			after := c.Commits()
+			if after.Paths[coord.PathOneRound] != before.Paths[coord.PathOneRound]+1 || after.All != before.All+1 {
+				t.Errorf("%s has led from %v to %v", name, before, after)
+			}
+			done++
+			redis.expect(fmt.Sprint("GET x -> ", done), fmt.Sprint("GET y -> ", done))
+		}
+
+		transact("once")
+		redis.expect(fmt.Sprint("GET x -> ", done))
+		if commits := c.Commits(); commits.WithLocks() > 0 {
+			t.Errorf("some have taken locks: %v", commits)
+		}
+	})
+}
