@@ -336,7 +336,8 @@ func (s *deploySite) undoRecoveredTransaction(coordinatorDies bool) {
 	from := s.backUpAll()
 	s.Must(bad[0].Put(s.Context(), "logged", []byte("bad")))
 	steps := []client.Step{
-		{Kind: client.StepWrite, Key: "x", Value: []byte("bad")}, {Kind: client.StepWrite, Key: "y", Value: []byte("bad")},
+		{Kind: client.StepWrite, Key: "x", Value: []byte("bad")},
+		{Kind: client.StepWrite, Key: "y", Value: []byte("bad")},
 	}
 	s.commitInDoubt(bad[0], steps, func(co *cluster.Coordinator) {
 		s.cutOff(co)

@@ -225,7 +225,7 @@ func (r *recording) crashInTransaction() {
 	must.Value(r.client.Transact(r.Context(), &pb.TransactRequest{TenantId: tenant, Then: []*pb.Step{
 		{Kind: pb.Step_KIND_WRITE, Key: locked, Value: []byte("committed")},
 		{Kind: pb.Step_KIND_DELETE, Key: "other"},
-		{Kind: pb.Step_KIND_READ_RANGE, Range: &pb.KeyRange{Prefix: "page/"}}, // Without a range, it would take no locks.
+		{Kind: pb.Step_KIND_READ_RANGE, Range: &pb.KeyRange{Prefix: "page/"}}, // A range needs locks.
 	}}))(r.T)
 	r.coordinator.Kill()
 	for _, p := range r.nodes[:2] {

@@ -88,9 +88,13 @@ func (b *bank) transfer(ctx context.Context, from, to int) error {
 	_, err := b.client.Commit(ctx, client.TransactRequest{Then: []client.Step{
 		{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, from), Delta: -amount},
 		{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, to), Delta: amount},
+		{Kind: client.StepWrite, Key: noteOf(fmt.Sprint(harness.Account, from)), Value: []byte("has paid")},
 	}})
 	return err
 }
+
+// noteOf returns a key that transfers write with an account, and whose value does not matter.
+func noteOf(account string) string { return "note/" + account }
 
 func (b *bank) count(members ...*harness.Member) {
 	for _, m := range members {
@@ -124,26 +128,31 @@ func (b *bank) backUpDuring(event func()) {
 	event()
 }
 
-// useAllAccounts reads each account, writes it back, and transfers from it. No request may fail.
+// useAllAccounts sends each kind of request for each account. No request may fail.
 func (b *bank) useAllAccounts(within time.Duration) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(b.T.Context(), within)
 	defer cancel()
-	fresh := b.All().Client(client.Options{}) // The other client may still pause before it connects again.
-	b.client = fresh
+	b.client = b.All().Client(client.Options{}) // The other client may still pause before it connects again.
 
 	var names []string
 	for i := range bankAccounts {
 		names = append(names, fmt.Sprint(harness.Account, i))
 	}
 	b.load.Each(names, func(name string) error {
-		balance, err := fresh.Get(ctx, name)
-		if errors.Is(err, client.ErrKeyNotFound) {
-			balance = []byte("0")
-		} else if err != nil {
+		seen, err := b.client.Get(ctx, name)
+		if err != nil && !errors.Is(err, client.ErrKeyNotFound) {
 			return err
 		}
-		return fresh.Put(ctx, name, balance)
+		// A transfer in doubt may take effect after the read. So writing the balance back could change the total.
+		if err := b.client.Put(ctx, noteOf(name), []byte("checked")); err != nil {
+			return err
+		}
+		balance, err := b.client.Increment(ctx, client.IncrementRequest{Key: name})
+		if err == nil && seen != nil && fmt.Sprint(balance) != string(seen) {
+			b.T.Logf("a transfer in doubt has changed %s after it was read", name)
+		}
+		return err
 	})
 	b.load.Each(names, func(name string) error { return b.transfer(ctx, slices.Index(names, name), 0) })
 	b.T.Logf("all accounts were used within %v", time.Since(began))
@@ -162,7 +171,8 @@ func (b *bank) checkBackups() {
 
 		var total, accounts int64
 		restored := target.Client(client.Options{Tenant: tenant})
-		for entry, err := range restored.List(b.T.Context(), client.ListRequest{Prefix: harness.Account, Values: true}) {
+		all := client.ListRequest{Prefix: harness.Account, Values: true}
+		for entry, err := range restored.List(b.T.Context(), all) {
 			must.Succeed(b.T, err)
 			total += must.Value(strconv.ParseInt(string(entry.Value), 10, 64))(b.T)
 			accounts++

@@ -25,16 +25,17 @@ func TestTransactionsOfEveryKindCommitInOneRound(t *testing.T) {
 				},
 			}))(t)
 		}
+		block := func() { redis.block([]string{"INCR", "x"}, []string{"INCR", "y"}) }
 		const script = `redis.call('INCR', KEYS[1]) return redis.call('INCR', 'y')`
 
 		done := 0
 		for name, incrementBoth := range map[string]func(){
 			"a transaction":                         func() { transact("") },
 			"a transaction with an idempotency key": func() { transact("once") },
-			"a block":                               func() { redis.block([]string{"INCR", "x"}, []string{"INCR", "y"}) },
+			"a block":                               block,
 			"a watched block": func() {
 				redis.do("WATCH", "x", "unchanged")
-				redis.block([]string{"INCR", "x"}, []string{"INCR", "y"})
+				block()
 			},
 			"a script":                         func() { redis.do("EVAL", script, "2", "x", "y") },
 			"a script with a key outside KEYS": func() { redis.do("EVAL", script, "1", "x") },
