@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
 
 // expectPath runs a transaction, and checks the path that its trace and the statistics show.
@@ -160,14 +161,21 @@ var pathScenarios = []scenario{
 		expect(w, "rounds", len(rounds()), 2)
 		w.expectX("10", other()...)
 	}},
-	{"a stale replica needs locks, which repair it", nil, func(w *world) {
+	{"a round does not build on the value under a lock", finds(mutant.RoundPassesLock), func(w *world) {
+		w.dieAfterCommit(cluster.OnRanges(values{"x": "20", "y": "30"}, nil, folder(1)))
+		time.Sleep(time.Second) // Only the locks are left to keep a round away.
+		expect(w, "x is locked", w.locked("x"), true)
+		expect(w, "x", w.expectPath(w.b, transfer(), coord.PathContention)["x"], "20")
+		w.expectValues(values{"x": "19", "y": "31"})
+	}},
+	{"a stale replica needs locks, which repair it", finds(mutant.RoundTrustsHighest), func(w *world) {
 		w.b.Route(w.Node("n1")).Set(cluster.Rejected)
 		w.b.put("x", "20")
 		w.a.Route(w.Node("n2")).Set(cluster.Rejected)
 		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathStaleReplica)["x"], "20")
 		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathOneRound)["x"], "19")
 	}},
-	{"a value that expires during the round needs locks", nil, func(w *world) {
+	{"a value that expires during the round needs locks", finds(mutant.RoundTrustsExpired), func(w *world) {
 		w.Must(w.b.write("x", "alive", moment))
 		time.Sleep(moment - 10*latency)
 		w.a.delay(ofKind(coord.CallPrepareKeys), 10*latency)

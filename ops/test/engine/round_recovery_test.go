@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
 
 // ownProposal matches the proposal of a transaction, and not that of a recovery.
@@ -82,8 +83,8 @@ func (w *world) expectInDoubt(meanwhile func()) {
 }
 
 // readsHalfAccepted reads y with the only node that has accepted a transfer, and then x without that node.
-func readsHalfAccepted(id string) scenario {
-	return scenario{"a reader completes the transaction that it has seen on " + id + " alone", nil, func(w *world) {
+func readsHalfAccepted(id string, bugs ...mutant.Bug) scenario {
+	return scenario{"a reader completes the transaction that it has seen on " + id + " alone", bugs, func(w *world) {
 		holder := w.Node(id)
 		other := slices.DeleteFunc(w.Nodes(), func(n *cluster.Node) bool { return n == holder })[0]
 		w.dieInRound(transfer(), holder)
@@ -98,8 +99,8 @@ func readsHalfAccepted(id string) scenario {
 }
 
 // overrulesHalfAccepted changes x without the only node that has accepted a transfer, and then reads y with that node.
-func overrulesHalfAccepted(id string) scenario {
-	return scenario{"a writer overrules all of a transaction that only " + id + " has", nil, func(w *world) {
+func overrulesHalfAccepted(id string, bugs ...mutant.Bug) scenario {
+	return scenario{"a writer overrules all of a transaction that only " + id + " has", bugs, func(w *world) {
 		holder := w.Node(id)
 		other := slices.DeleteFunc(w.Nodes(), func(n *cluster.Node) bool { return n == holder })[0]
 		w.dieInRound(transfer(), holder)
@@ -122,11 +123,11 @@ func (s *side) writeAtOne(key string) error {
 }
 
 var roundRecoveryScenarios = []scenario{
-	{"the owner finds that all replicas have accepted", nil, func(w *world) {
+	{"the owner finds that all replicas have accepted", finds(mutant.RunsAgainInDoubt), func(w *world) {
 		w.a.loseResponses(ownProposal)
 		w.expectRecovered(coord.PathOneRound, 1)
 	}},
-	{"the owner completes what one replica has accepted", nil, func(w *world) {
+	{"the owner completes what one replica has accepted", finds(mutant.ReleasesInDoubt), func(w *world) {
 		w.acceptOnlyAt(w.Node("n1"))
 		w.expectRecovered(coord.PathOneRound, 1)
 	}},
@@ -149,7 +150,7 @@ var roundRecoveryScenarios = []scenario{
 		w.expectValues(values{"x": "9", "y": "1"})
 		w.expectReport(reports, w.versionOfX())
 	}},
-	{"an owner finds its commit below later changes", nil, func(w *world) {
+	{"an owner finds its commit below later changes", finds(mutant.NobodyRecovers), func(w *world) {
 		runs := 0
 		w.a.loseResponses(ownProposal)
 		recovery := w.a.hold(ofRecovery)
@@ -183,7 +184,7 @@ var roundRecoveryScenarios = []scenario{
 		})
 		w.expectValues(values{"x": "9", "y": "11"})
 	}},
-	{"an owner that reaches nobody is in doubt, and keeps its promises", nil, func(w *world) {
+	{"an owner that reaches nobody keeps its promises", finds(mutant.RecoveryGivesUp), func(w *world) {
 		releases := w.a.count(ofKind(coord.CallReleaseKeys))
 		w.expectInDoubt(func() { w.a.reject(ofKind(coord.CallPrepareKeys, coord.CallAcceptKeys)) })
 		expect(w, "releases", releases.calls.Load(), 0)
@@ -215,9 +216,11 @@ var roundRecoveryScenarios = []scenario{
 		}))
 		expect(w, "rounds", w.a.stats().Attempts, 1)
 	}},
-	readsHalfAccepted("n1"), readsHalfAccepted("n2"), readsHalfAccepted("n3"),
-	overrulesHalfAccepted("n1"), overrulesHalfAccepted("n2"), overrulesHalfAccepted("n3"),
-	{"a transaction that one node has accepted stays whole after all nodes lose power", nil, func(w *world) {
+	readsHalfAccepted("n1", mutant.CopiesAlone, mutant.RecoversOneKey, mutant.ReleasesAtAccept),
+	readsHalfAccepted("n2"), readsHalfAccepted("n3"),
+	overrulesHalfAccepted("n1", mutant.RecoveryTrustsMajority),
+	overrulesHalfAccepted("n2"), overrulesHalfAccepted("n3"),
+	{"what one node has accepted stays whole after a loss of power", finds(mutant.PromiseNotStored), func(w *world) {
 		w.dieInRound(transfer(), w.Node("n1"))
 		for _, n := range w.Nodes() {
 			n.Restart()

@@ -167,7 +167,7 @@ var roundScenarios = slices.Concat(
 			expect(w, "the version of x", w.versionOfX(), before)
 			expect(w, "copies of the absent key", w.copies("absent"), 0)
 		}},
-		{"a key that is only read is promised, and not written", nil, func(w *world) {
+		{"a key that is only read is promised, and not written", finds(mutant.WritesPassRound), func(w *world) {
 			var written func() error
 			req := cluster.Transaction([]string{"x"}, []string{"y"}, func(found values) values {
 				return values{"y": found["y"] + "+" + found["x"]}
