@@ -454,7 +454,7 @@ func (c *simCoordinator) finish(call *simCall) {
 			a.heartbeat[call.target] = a.peers[call.target].NodeClock()
 		}
 		if call.kind == coord.CallPrepareKeys && call.err == nil {
-			call.multi.noteReports(call.reports)
+			s.noteReports(call.multi, call.reports)
 		}
 		a.machine.Reply(call.phase, int(call.target), protocol.Response{
 			Held: &call.held, Valued: call.valued, Age: call.age, LowWaterMark: call.lowWaterMark,

@@ -90,19 +90,6 @@ func (s *sim) sendingRound(a *simAttempt, call *coord.Call) *simRound {
 	return r
 }
 
-// noteEnded is called when an operation ends without an error in the round r. Without a proposal, a transaction has
-// given up, and a recovery has decided only if every replica has promised.
-func (s *sim) noteEnded(r *simRound) {
-	switch {
-	case r == nil || r.versions != nil:
-	case r.transaction != nil:
-		r.transaction.close()
-	case len(r.reports) == len(r.replicas):
-		s.figures.rounds[roundNothingToPropose]++
-		s.recovered(r, r.replicas[0])
-	}
-}
-
 func (s *sim) newRound(a *simAttempt, call *coord.Call) *simRound {
 	r := &simRound{ballot: call.Version.Head, epoch: call.Epoch, replicas: s.replicasAt(a.key, call.Epoch).current}
 	if before := a.multi.round; before != nil && len(before.keys) < len(call.Round.Keys) {
@@ -128,12 +115,22 @@ func (s *sim) newRound(a *simAttempt, call *coord.Call) *simRound {
 }
 
 // noteReports records the versions that a replica has returned with its promise.
-func (r *simRound) noteReports(reports []coord.KeyReport) {
+func (s *sim) noteReports(r *simRound, reports []coord.KeyReport) {
 	heads := make([]coord.Head, len(reports))
 	for i := range reports {
 		heads[i] = reports[i].Held.Head
 	}
 	r.reports = append(r.reports, heads)
+
+	// If all replicas have promised a recovery's ballot and agree, no other version exists or can arrive.
+	differs := func(other []coord.Head) bool {
+		return !slices.EqualFunc(heads, other, func(g, h coord.Head) bool { return compareIdentity(&g, &h) == 0 })
+	}
+	unanimous := len(r.reports) == len(r.replicas) && !slices.ContainsFunc(r.reports, differs)
+	if unanimous && r.transaction == nil && r.versions == nil {
+		s.figures.rounds[roundNothingToPropose]++
+		s.recovered(r, r.replicas[0])
+	}
 }
 
 // noteProposal registers the versions of a round.

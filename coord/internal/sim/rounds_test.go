@@ -172,9 +172,6 @@ func (a *simAttempt) finishedRound() {
 	if s.traced(a.key) {
 		s.note(a.key, "attempt %d responds: %+v, %v", a.serial, result, err)
 	}
-	if err == nil {
-		s.noteEnded(a.multi.round)
-	}
 
 	t := a.multi.transaction
 	switch {
@@ -214,10 +211,10 @@ func (t *simTransaction) succeed() {
 
 // cutOff ends a transaction whose result the client never learns.
 func (t *simTransaction) cutOff() {
-	t.end()
 	for _, part := range t.parts {
 		part.inDoubt = true
 	}
+	t.end()
 	if t.client != nil {
 		t.client.next(t.parts[0])
 	}
@@ -271,8 +268,9 @@ func (t *simTransaction) end() {
 		part.ended = true
 		part.returned = t.s.tick
 	}
-	if t.read == nil {
-		t.close() // It will never propose.
+	// Unless its coordinator has died with the promises, a transaction without a proposal has released them.
+	if t.read == nil || (t.round.versions == nil && !t.parts[0].inDoubt) {
+		t.close()
 	}
 }
 
