@@ -33,8 +33,8 @@ const (
 	CallPrepareKeys
 	// CallAcceptKeys is phase 2: the replica stores all versions of Call.Round, or none. The promise stays.
 	CallAcceptKeys
-	// CallReleaseKeys ends the multi-key promise that has Call.Key, if it has the ballot of Call.Version. The replica
-	// serves it after the calls that have come before it, at any epoch, and even after the deadline.
+	// CallReleaseKeys ends the multi-key promise of Call.Key with the ballot of Call.Version, after earlier calls,
+	// at any epoch, and even after the deadline. Its Intent is IntentPropose if the round has committed a proposal.
 	CallReleaseKeys
 )
 

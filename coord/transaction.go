@@ -62,9 +62,9 @@ type TransactionRequest struct {
 	Collected func(bytes int) error
 	// Scanned is like Collected for the names, and the bytes of names and values, in the current scan of all Ranges.
 	Scanned func(names, bytes int) error
-	// A non-nil Applied is called for each key that the transaction has changed. A locked key gets its version when it
-	// is unlocked, so the calls may follow the response, even one that is in doubt. The version is zero if it is
-	// unknown, or if a later change has replaced this one at once. Applied must not block.
+	// A non-nil Applied is called for each key that the transaction is known to have changed, with locks only after the
+	// response. After a response in doubt, the calls may never come. The version is zero if it is unknown, or if a
+	// later change has replaced this one at once. Applied must not block.
 	Applied func(key string, version ChangeID)
 	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored unless MayWrite.
 	// The idempotency key is scoped to the whole tenant, and a response may have up to MaxReceiptBytes.
