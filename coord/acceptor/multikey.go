@@ -273,18 +273,9 @@ func (m *MultiKeyPromises) checkRoom(round *coord.Round) error {
 	return nil
 }
 
-// Accept is phase 2 of a multi-key round: Admit, and then Store.
-func (m *MultiKeyPromises) Accept(call *coord.Call, keys []Key, now time.Duration, disk Disk) error {
-	if err := m.Admit(call, keys, now); err != nil {
-		return err
-	}
-	m.Store(call, keys, now, disk)
-	return nil
-}
-
-// Admit returns an error that wraps coord.ErrReplicaRejected, unless the replica may store all versions of a
-// coord.CallAcceptKeys. It changes nothing. keys[i] is the state of call.Round.Keys[i]. Of a key without a version,
-// only Position is used.
+// Admit and Store are phase 2 of a multi-key round. Admit returns an error that wraps coord.ErrReplicaRejected, unless
+// the replica may store all versions of a coord.CallAcceptKeys. It changes nothing. keys[i] is the state of
+// call.Round.Keys[i]. Of a key without a version, only Position is used.
 func (m *MultiKeyPromises) Admit(call *coord.Call, keys []Key, now time.Duration) error {
 	ballot := call.Version.Ballot()
 	wall := m.single.wall()

@@ -119,9 +119,11 @@ func (n *simReplica) prepareKeys(call *simCall, content *coord.Call, keys []acce
 }
 
 func (n *simReplica) acceptKeys(call *simCall, content *coord.Call, keys []acceptor.Key) error {
-	if err := n.multiKey.Accept(content, keys, n.elapsed(), &n.disk); err != nil {
+	if err := n.multiKey.Admit(content, keys, n.elapsed()); err != nil {
 		return err
 	}
+	n.multiKey.Store(content, keys, n.elapsed(), &n.disk)
+
 	r := call.multi
 	n.s.noteAccepted(r, n)
 	for i, k := range r.keys {
