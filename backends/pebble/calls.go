@@ -250,7 +250,7 @@ func (q *queue) expire(now time.Time, dst []*coord.Call) []*coord.Call {
 func unattended(c *coord.Call) *coord.Call {
 	writer := coord.Writer{ID: strings.Clone(c.Version.Writer.ID), Incarnation: c.Version.Writer.Incarnation}
 	return &coord.Call{
-		Kind: c.Kind, Token: c.Token, Keyspace: strings.Clone(c.Keyspace), Key: strings.Clone(c.Key),
+		Kind: c.Kind, Intent: c.Intent, Token: c.Token, Keyspace: strings.Clone(c.Keyspace), Key: strings.Clone(c.Key),
 		Version: coord.Version{Head: coord.Head{Timestamp: c.Version.Timestamp, Writer: writer}}, Caller: nobody{},
 	}
 }

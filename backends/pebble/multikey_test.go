@@ -275,6 +275,7 @@ func TestLateReleaseStillEndsItsPromise(t *testing.T) {
 		synctest.Wait()
 
 		release := roundCall(coord.CallReleaseKeys, 7, "a")
+		release.Intent = coord.IntentPropose // The node has missed the round's proposal.
 		release.Deadline = time.Now().Add(time.Second)
 		if err := do(n, release).Err; !errors.Is(err, errOverdue) {
 			t.Errorf("behind a hanging commit: got error %v", err)
@@ -284,6 +285,9 @@ func TestLateReleaseStillEndsItsPromise(t *testing.T) {
 		synctest.Wait()
 		if got := read(n, "a").Promise; got != coord.NoPromise {
 			t.Errorf("the key has the promise %d", got)
+		}
+		if got := read(n, "a").Undecided; got != 7 {
+			t.Errorf("a read is warned of the ballot %d, and not of the missed proposal", got)
 		}
 	})
 }
