@@ -22,7 +22,8 @@ type recoveries struct {
 	succeeded, failed atomic.Uint64
 
 	mu      sync.Mutex
-	running map[coord.Position]bool // running has the keys for which requests have started a recovery.
+	running int                     // running counts the recoveries that requests have started.
+	recent  map[coord.Position]bool // recent has their keys, and those of the ones that have just succeeded.
 }
 
 func (r *recoveries) count(err error) {
@@ -37,17 +38,31 @@ func (r *recoveries) count(err error) {
 func (r *recoveries) begin(key coord.Position) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.running[key] || len(r.running) >= maxRecoveries {
+	if r.recent[key] || r.running >= maxRecoveries {
 		return false
 	}
-	r.running[key] = true
+	r.running++
+	r.recent[key] = true
 	return true
 }
 
-func (r *recoveries) end(key coord.Position) {
+// end notes that the recovery of a key has ended.
+func (r *recoveries) end(key coord.Position, succeeded bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.running, key)
+	r.running--
+	if !succeeded {
+		delete(r.recent, key)
+		return
+	}
+
+	// A replica whose disk is full or hangs goes on reporting its promise. Without a pause, each read of the key would
+	// make the other replicas store all keys again, and keep writers away. No new promise can be overdue before then.
+	time.AfterFunc(coord.MinPromiseHold, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.recent, key)
+	})
 }
 
 // Recoveries returns how many recoveries of multi-key promises have succeeded and failed since the start.
@@ -108,10 +123,12 @@ func (o *operation) recoverIfOverdue(call *coord.Call) {
 
 	x.workers.Go(func() {
 		defer panics.Handle(x.cluster.ReportPanic)
-		defer x.recoveries.end(at)
+		succeeded := false
+		defer func() { x.recoveries.end(at, succeeded) }()
 		v, t, ok := x.cluster.Tenants.Ready(context.Background(), coord.TenantOfKeyspace(at.Keyspace))
 		if ok && t.Keyspace == at.Keyspace && v.Migration == nil {
-			_ = x.Recover(context.Background(), v, t, []coord.RoundKey{key}) // Recoveries counts a failure.
+			err := x.Recover(context.Background(), v, t, []coord.RoundKey{key})
+			succeeded = err == nil // Recoveries counts a failure.
 		}
 	})
 }

@@ -294,6 +294,23 @@ var roundRecoveryScenarios = []scenario{
 			expect(w, "the stale node has the value of "+key, string(found.Value) == value, true)
 		}
 	}},
+	{"readers do not recover without a pause a promise that a replica cannot end", nil, func(w *world) {
+		stuck := w.Node("n1")
+		rejectAt(stuck, ofKind(coord.CallReleaseKeys))
+		w.a.mustTransact(transfer())
+		time.Sleep(moment)
+		rejectAt(stuck, ofRecovery) // So does a node whose disk is full, or hangs.
+		time.Sleep(coord.MinPromiseHold)
+
+		stop := repeat(w, 2, func(client int) error {
+			_, err := []*side{w.a, w.b}[client].read("x", coord.All, time.Second)
+			return err
+		})
+		time.Sleep(2 * moment)
+		stop()
+		recoveries := w.a.stats().Recoveries + w.b.stats().Recoveries
+		expect(w, fmt.Sprint(recoveries, " recoveries are 1 to 3"), 1 <= recoveries && recoveries <= 3, true)
+	}},
 	{"a write at level one fails only while its key is promised and a majority is cut off", nil, func(w *world) {
 		cutOff := func(reach cluster.Reach) {
 			w.b.Route(w.Node("n2")).Set(reach)
