@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"errors"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -58,9 +59,10 @@ type MultiKeyResult struct {
 	// Obstacle is why the round has not committed, unless the caller has released it.
 	Obstacle coord.CommitPath
 	// With coord.PathContention, Above is the timestamp that another round must exceed. Busy is set if that round
-	// should also wait for somebody else.
-	Above int64
-	Busy  bool
+	// should also wait for somebody else, who holds or awaits the key BusyKey.
+	Above   int64
+	Busy    bool
+	BusyKey string
 }
 
 // Prepare sets up a zero MultiKey, whose ReplicaPlan is filled in, for a transaction. The keys are sorted and distinct,
@@ -139,6 +141,18 @@ func (m *MultiKey) refused(fx *Effects) {
 	m.giveUp(coord.PathContention, fx)
 	m.result.Above = above
 	m.result.Busy = busy
+	m.result.BusyKey = m.busyKey()
+}
+
+// busyKey returns a key for which a replica has refused its promise as busy, or "".
+func (m *MultiKey) busyKey() string {
+	for _, err := range m.round.prepares.errs {
+		refusal, ok := errors.AsType[*coord.PreemptedError](err)
+		if ok && refusal.Busy && 0 <= refusal.KeyIndex && refusal.KeyIndex < len(m.keys) {
+			return m.keys[refusal.KeyIndex].Key
+		}
+	}
+	return ""
 }
 
 // giveUp ends a transaction that has proposed nothing.

@@ -8,6 +8,9 @@
 // two round trips, and writes each key once. If the round does not apply, or is refused twice, it has had no effect,
 // and the transaction takes locks. coord.CommitPath lists the reasons.
 //
+// A round also promises the keys that it only reads. If such a key was why a transaction took locks, the coordinator's
+// further readers of that key take locks at once for a while.
+//
 // # The protocol with locks
 //
 //  1. Collect. The coordinator locks the keys that may change, and reads the other keys.

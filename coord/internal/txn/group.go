@@ -233,6 +233,7 @@ func (g *group) admit(members []*member) {
 	for _, tx := range members {
 		tx.do(func() error {
 			tx.onEnd = g.signalMemberEnded
+			tx.admitted = true
 			tx.path = cmp.Or(tx.obstacle, g.rounds.obstacle)
 			return nil
 		})

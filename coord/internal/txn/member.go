@@ -46,7 +46,8 @@ type member struct {
 	mutex      chan struct{}
 	delayed    bool             // delayed is set once other requests have delayed the member.
 	committing bool             // committing is set while a commit with the member's changes may take effect.
-	path       coord.CommitPath // path is the way that the member has taken last.
+	admitted   bool             // admitted is set once a group has had the member.
+	path       coord.CommitPath // path is the way that an admitted member has taken last.
 	onEnd      func()           // onEnd tells the member's group that the member has ended, and may be nil.
 	done       chan struct{}    // done is closed when the member has ended, with result and err.
 	result     coord.TransactionResult

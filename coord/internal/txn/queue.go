@@ -50,6 +50,8 @@ type queue struct {
 	took time.Duration
 	// contested has the keys for which a group last had to wait. Other coordinators probably still want them.
 	contested keySet
+	// shared has the keys whose readers take locks for now (see noteShared).
+	shared map[string]bool
 }
 
 // queues holds the queues of the tenants that have transactions in progress.
@@ -69,6 +71,7 @@ func (qs *queues) enter(m *Manager, keyspace string) *queue {
 			m: m, tenant: coord.TenantOfKeyspace(keyspace), keyspace: keyspace,
 			ctx:     guard.With(context.Background(), guard.Keyspace(keyspace)),
 			running: map[lane][]*group{},
+			shared:  map[string]bool{},
 		}
 		qs.byKeyspace[keyspace] = q
 	}
@@ -161,6 +164,7 @@ func (q *queue) reportConflicts(tx *member) {
 func (q *queue) add(tx *member) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.avoidShared(tx)
 
 	// The waiting members count too, because they could starve if later members overtook them.
 	conflicts := q.wanted.conflicts(tx) || q.conflictsWithRunning(tx, nil)

@@ -3,6 +3,7 @@ package txn
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -19,6 +20,8 @@ const (
 	refusalTrips = 2
 	// maxRounds limits all rounds of a group, including those in which a function has discovered further keys.
 	maxRounds = 4
+	// sharedTrips is for how many round trips the readers of a shared key take locks, before they try rounds again.
+	sharedTrips = 250
 )
 
 // rounds is the state of a group's tries to commit in one multi-key round of Paxos, without locks and record.
@@ -59,7 +62,6 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant) {
 			tx.lane = own
 		}
 	}
-	tx.path = tx.obstacle
 }
 
 // roundObstacle returns why a group that may write must take locks, or else coord.PathOneRound.
@@ -192,11 +194,50 @@ func (g *group) handleObstacle(d *decision, result *protocol.MultiKeyResult) {
 	r.refused++
 	if result.Obstacle != coord.PathContention || r.refused == maxRefusals {
 		r.obstacle = result.Obstacle
+		if k := g.key(result.BusyKey); k != nil && !k.writable {
+			g.queue.noteShared(k.name, sharedTrips*g.trip())
+		}
 		return
 	}
 	r.above = result.Above
 	if result.Busy {
 		backoff.Sleep(g.ctx, refusalTrips*g.trip())
+	}
+}
+
+// noteShared makes new members that only read a key take locks for some time, after rounds were refused for that key.
+//
+// A round's promise is exclusive even on a key that the round only reads. So of the transactions that test one lease or
+// one setting, only one at a time can have a round. With locks, they only read that key, and all run at once.
+func (q *queue) noteShared(name string, lasts time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.shared[name] {
+		return
+	}
+
+	name = strings.Clone(name) // The entry outlives the request, whose strings may be part of a larger buffer.
+	q.shared[name] = true
+	q.m.queues.enter(q.m, q.keyspace)
+	time.AfterFunc(lasts, func() {
+		defer q.m.queues.leave(q)
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		delete(q.shared, name)
+	})
+}
+
+// avoidShared moves a new member to the lane of locks if the member only reads a shared key. The caller holds q.mu.
+func (q *queue) avoidShared(tx *member) {
+	if len(q.shared) == 0 || !tx.lane.oneRound {
+		return
+	}
+	for name, writable := range tx.keys {
+		if !writable && q.shared[name] {
+			tx.obstacle = coord.PathContention
+			tx.lane = lane{}
+			return
+		}
 	}
 }
 

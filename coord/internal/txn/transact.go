@@ -133,7 +133,7 @@ func (m *Manager) conclude(result coord.TransactionResult, err error) error {
 
 func (tx *member) endTrace() {
 	took := time.Since(tx.began)
-	if tx.MayWrite() {
+	if tx.MayWrite() && tx.admitted {
 		tx.Trace.Record(coord.TraceStep{At: took, Kind: coord.TraceTransaction, What: "path: " + tx.path.String()})
 	}
 	tx.Trace.Record(coord.TraceStep{At: took, Kind: coord.TraceResponse})

@@ -22,17 +22,22 @@ func (w *world) expectPath(s *side, req request, want coord.CommitPath) values {
 	req.Trace = new(coord.Trace)
 	found := s.mustTransact(req)
 
+	expect(w, "the path in the trace", pathIn(req.Trace), want.String())
+	expect(w, "the transactions by path", s.stats().Paths, counts)
+	time.Sleep(moment) // The keys are unlocked.
+	return found
+}
+
+// pathIn returns the paths that a trace names.
+func pathIn(trace *coord.Trace) string {
 	var traced []string
-	steps, _, _ := req.Trace.Steps()
+	steps, _, _ := trace.Steps()
 	for _, step := range steps {
 		if name, ok := strings.CutPrefix(step.What, "path: "); ok {
 			traced = append(traced, name)
 		}
 	}
-	expect(w, "the path in the trace", strings.Join(traced, " "), want.String())
-	expect(w, "the transactions by path", s.stats().Paths, counts)
-	time.Sleep(moment) // The keys are unlocked.
-	return found
+	return strings.Join(traced, " ")
 }
 
 // spread adds a node, and returns a key with the replicas of x, and one with other replicas.
@@ -89,6 +94,14 @@ var pathScenarios = []scenario{
 		w.a.mustTransact(snapshot("x", "y"))
 		expect(w, "rounds", len(rounds()), 0)
 		expect(w, "the transactions by path", w.a.stats().Paths, [coord.CommitPaths]uint64{})
+	}},
+	{"a transaction that fails before it runs has no path", nil, func(w *world) {
+		req := transfer()
+		req.Tenant = "unknown"
+		req.Trace = new(coord.Trace)
+		_, err := w.a.transact(req)
+		w.expectFailure("the transfer", err, coord.ErrTenantNotFound, coord.NotApplied)
+		expect(w, "the path in the trace", pathIn(req.Trace), "")
 	}},
 	{"a range needs locks", nil, func(w *world) {
 		w.expectPath(w.a, booking("d/1"), coord.PathRanges)
@@ -221,8 +234,36 @@ func (t *tap) recordRounds() (sizes func() []int) {
 	}
 }
 
+// sharesReadKey runs transactions that each write a key of their own. share makes each read the same other key.
+func sharesReadKey(what string, share func(*request)) scenario {
+	return scenario{"transactions that only read the same " + what + " stop competing for it", nil, func(w *world) {
+		const clients = 6
+		ofClient := func(client int) request {
+			req := writing(values{fmt.Sprint("z", client): "v"})
+			share(&req)
+			return req
+		}
+		stop := repeat(w, clients, func(client int) error {
+			time.Sleep(time.Nanosecond) // Messages that leave at the same moment arrive in any order.
+			_, err := []*side{w.a, w.b}[client%2].transact(ofClient(client))
+			return err
+		})
+		time.Sleep(moment / 2)
+		rounds := w.a.recordRounds()
+		time.Sleep(moment / 2)
+		stop()
+		expect(w, "later rounds", len(rounds()), 0)
+		w.expectPath(w.a, writing(values{"y": "unrelated"}), coord.PathOneRound)
+
+		time.Sleep(time.Second)
+		w.expectPath(w.a, ofClient(0), coord.PathOneRound)
+	}}
+}
+
 // laneScenarios are about which transactions share a round.
 var laneScenarios = []scenario{
+	sharesReadKey("key", func(req *request) { req.Reads = []string{"x"} }),
+	sharesReadKey("lease", func(req *request) { req.Leases = []string{"job"} }),
 	{"transactions share rounds only with those on the same replicas", nil, func(w *world) {
 		const count = 300
 		w.spread()
