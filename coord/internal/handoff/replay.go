@@ -105,8 +105,8 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 		kept := false
 		for _, call := range calls {
 			if errors.As(call.Err, new(*coord.PreemptedError)) {
-				// After a promise of a higher ballot, every further replay would fail too. A multi-key promise ends, but
-				// waiting for that would hold up all other hints of the node. The repair copies what the replica lacks.
+				// After a promise of a higher ballot, every further replay would fail too. A multi-key promise ends,
+				// but waiting for it would hold up the node's other hints. The repair copies what the replica lacks.
 				continue
 			}
 			if call.Err != nil {

@@ -18,6 +18,8 @@ func withoutRecovery() []string {
 		entry.UntilDrain grpcapi.admit grpcapi.interceptStream http.hurry leasewait.Keep limit.freeSlot redis.Serve
 		redis.Stop storage.Stop stream.Stop txn.contest txn.whileAlive watch.begin watch.Found watch.run
 		console.serveChanges`,
+		// The goroutine only removes a key from a set.
+		`kv.end txn.noteShared`,
 		// The work is maintenance, for which no request waits.
 		`cluster.RunAll cluster.retire console.New entry.writeUnlessRepeated gc.deleteEnded gc.Run handoff.Run
 		gc.run handoff.startReplays isolation.probeMajority kv.Run txn.ResolveAbandoned writelog.New`,
