@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
@@ -55,14 +54,8 @@ func (x *Executor) openRound(
 	}
 
 	keys := make([]coord.RoundKey, len(names))
-	var replicas cluster.ReplicaSet
 	for i, name := range names {
 		keys[i] = coord.RoundKey{Token: t.Token(name), Key: name}
-		set := v.ReplicaSetOf(keys[i].Token, t.ReplicationFactor)
-		if i > 0 && set != replicas {
-			return nil, coord.PathReplicaSets
-		}
-		replicas = set
 	}
 
 	if err := x.admit(); err != nil {

@@ -2,9 +2,11 @@ package protocol
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // MultiKey is the state machine of a transaction whose keys all have the same replicas, or of a recovery. It runs one
@@ -18,6 +20,7 @@ import (
 type MultiKey struct {
 	ReplicaPlan // The plan's key is the transaction's first.
 	hlc         *HLC
+	placer      Placer
 	deadline    Instant
 	roundTrip   time.Duration // roundTrip is the expected round trip, within which a healthy replica responds.
 	// hold is how long the operation waits for a phase, and how long others leave its promises alone.
@@ -36,6 +39,12 @@ type MultiKey struct {
 
 	result MultiKeyResult
 	err    error
+}
+
+// Placer tells a MultiKey about the ring of its ReplicaPlan.
+type Placer interface {
+	// SharesReplicas reports whether a token has exactly the plan's replicas, and no migration is running.
+	SharesReplicas(ring.Token) bool
 }
 
 // keysStage is what a MultiKey waits for.
@@ -68,13 +77,13 @@ type MultiKeyResult struct {
 // Prepare sets up a zero MultiKey, whose ReplicaPlan is filled in, for a transaction. The keys are sorted and distinct,
 // and the machine keeps them. The ballot will exceed the timestamp above.
 //
-// The caller has made sure that the keys have the same odd number of replicas, on the same nodes, and that no migration
-// runs or drains. Half of an even number suffice for a rebuild or a backup, but could not recover a promise.
+// The caller has made sure that no migration runs or drains, and that the number of replicas is odd. Half of an even
+// number suffice for a rebuild or a backup, but could not recover a promise.
 func (m *MultiKey) Prepare(env Environment, deadline Instant, placer Placer, keys []coord.RoundKey, above int64) {
 	env.hedges.earn()
 	m.hlc = env.hlc
 	m.deadline = deadline
-	m.recovery.placer = placer
+	m.placer = placer
 	m.keys = keys
 	m.above = above
 }
@@ -88,6 +97,10 @@ func (m *MultiKey) Start(now Instant, fx *Effects) {
 		return
 	}
 
+	if !m.shareReplicas(m.keys) {
+		m.giveUp(coord.PathReplicaSets, fx)
+		return
+	}
 	// One key's timestamp from a broken clock must not spread to the other keys.
 	ballot, intent, ok := m.hlc.issueForKeys(m.keyspace, m.keys, m.above, false)
 	if !ok {
@@ -104,6 +117,11 @@ func (m *MultiKey) Start(now Instant, fx *Effects) {
 	m.resumeAt = now.Add(m.roundTrip)
 	m.round.timesOut = now.Add(min(m.hold, time.Duration(m.deadline-now)/4)) // Most of the time is left for locks.
 	m.askForPromises(fx)
+}
+
+// shareReplicas reports whether some keys can be a part of the operation's round.
+func (m *MultiKey) shareReplicas(keys []coord.RoundKey) bool {
+	return !slices.ContainsFunc(keys, func(k coord.RoundKey) bool { return !m.placer.SharesReplicas(k.Token) })
 }
 
 // fenced reports whether the ballot is out of bounds for a stamped key of the transaction.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // A recovery decides every multi-key round that has a promise on one of its keys. It takes those promises over with
@@ -19,16 +18,9 @@ import (
 // A replica accepts all versions of a round or none. So the recovery's majority shows it either all of a transaction,
 // which it then completes, or nothing of it, and then its own versions beat the transaction's on every key.
 
-// Placer tells a recovery about the ring of its ReplicaPlan.
-type Placer interface {
-	// SharesReplicas reports whether a token has exactly the plan's replicas, and no migration is running.
-	SharesReplicas(ring.Token) bool
-}
-
 // keysRecovery is what a recovery carries from one round to the next.
 type keysRecovery struct {
 	running    bool
-	placer     Placer
 	lead       time.Duration // lead is the margin by which the next ballot exceeds MultiKey.above (see firstLead).
 	lostRounds int           // lostRounds counts the rounds that ended in a backoff.
 	insisted   int           // insisted counts the rounds that were repeated only for a minority's sake.
@@ -77,10 +69,6 @@ func (m *MultiKey) beginRecoveryRound(now Instant, fx *Effects) {
 		}
 		m.sendPrepare(i, fx)
 	}
-}
-
-func (m *MultiKey) shareReplicas(keys []coord.RoundKey) bool {
-	return !slices.ContainsFunc(keys, func(k coord.RoundKey) bool { return !m.recovery.placer.SharesReplicas(k.Token) })
 }
 
 // recoveryPrepareReply processes replica i's promise for a recovery, or its failure to give one.
