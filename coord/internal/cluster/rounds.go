@@ -26,6 +26,7 @@ func (v *View) RoundObstacle(rf int) coord.CommitPath {
 	case v.Migration != nil || v.Topology.DrainsPromises():
 		return coord.PathMigration
 	case rf%2 == 0 || rf > len(v.Members):
+		// Half of an even number of replicas suffice for a rebuild or a backup, but could not recover a promise.
 		return coord.PathReplication
 	}
 	return coord.PathOneRound
@@ -42,5 +43,11 @@ type RoundPlacer struct {
 func (p *RoundPlacer) SharesReplicas(token ring.Token) bool {
 	v := p.View
 	rf := p.ReplicationFactor
-	return v.Migration == nil && (token == p.Token || v.ReplicaSetOf(token, rf) == v.ReplicaSetOf(p.Token, rf))
+
+	// With an even factor, any promise is from before a migration, and void. A recovery would make a new one, which
+	// nobody could end after the loss of half the replicas. That would keep their rebuild from beginning.
+	if v.Migration != nil || rf%2 == 0 {
+		return false
+	}
+	return token == p.Token || v.ReplicaSetOf(token, rf) == v.ReplicaSetOf(p.Token, rf)
 }

@@ -141,6 +141,10 @@ func (s *Sweeper) recoverAll(ctx context.Context, v *cluster.View, overdue []coo
 	if errors.As(err, new(*coord.StaleRingError)) || s.cluster.View().Topology.Epoch != v.Topology.Epoch {
 		return nil // The next attempt uses the newer ring.
 	}
+	if err != nil {
+		// A promise from before the last migration may be beyond recovery. Its node drops it when it gets the topology.
+		_ = s.inform(ctx, "") // The recovery's error says more.
+	}
 	return err
 }
 

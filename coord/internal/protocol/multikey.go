@@ -43,7 +43,8 @@ type MultiKey struct {
 
 // Placer tells a MultiKey about the ring of its ReplicaPlan.
 type Placer interface {
-	// SharesReplicas reports whether a token has exactly the plan's replicas, and no migration is running.
+	// SharesReplicas reports whether a token has exactly the plan's replicas, their number is odd, and no migration is
+	// running.
 	SharesReplicas(ring.Token) bool
 }
 
@@ -77,8 +78,7 @@ type MultiKeyResult struct {
 // Prepare sets up a zero MultiKey, whose ReplicaPlan is filled in, for a transaction. The keys are sorted and distinct,
 // and the machine keeps them. The ballot will exceed the timestamp above.
 //
-// The caller has made sure that no migration runs or drains, and that the number of replicas is odd. Half of an even
-// number suffice for a rebuild or a backup, but could not recover a promise.
+// The caller has made sure that the cluster's version has multi-key rounds, and that no migration drains them.
 func (m *MultiKey) Prepare(env Environment, deadline Instant, placer Placer, keys []coord.RoundKey, above int64) {
 	env.hedges.earn()
 	m.hlc = env.hlc
