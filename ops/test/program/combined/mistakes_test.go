@@ -26,13 +26,15 @@ func TestWorstMistakes(t *testing.T) {
 			p.Terminate()
 		}
 	}
+	// A founding node that starts before the others joins by a migration.
+	founding := strings.Count(live.Run("migration", "list"), "completed")
 	wantHealthy := func() {
 		t.Helper()
 		for _, p := range machines {
 			awaitCommand(p, "paid", "get", "-tenant", "shop", "-consistency", "all", "order")
 			awaitCommand(p, "All is well", "status")
 		}
-		if out := live.Run("migration", "list"); strings.Contains(out, "completed") {
+		if out := live.Run("migration", "list"); strings.Count(out, "completed") != founding {
 			t.Fatalf("a node was replaced:\n%s", out)
 		}
 	}
