@@ -126,13 +126,15 @@ type TopologyStamp struct {
 // metadata store has lost recent writes and issued the epoch twice.
 func (t *Topology) Stamp() TopologyStamp {
 	text := fmt.Appendln(nil, t.TenantsEpoch)
-	for i := range t.Nodes {
-		if n := &t.Nodes[i]; isMember(n) {
-			text = fmt.Appendln(text, n.ID, n.VirtualNodes, n.PlacedZone)
-		}
+	for _, n := range t.RingNodes() {
+		text = fmt.Appendln(text, n.ID, n.VirtualNodes, n.Zone)
+		text = append(text, n.Group...) // Without groups, the hash is that of cluster version 4.
 	}
 	if m := t.Current(); m != nil {
 		text = fmt.Appendln(text, m.ID, m.AcceptLoss, m.AlsoLost, m.Damaged, m.Discarding)
+		if len(m.Groups) > 0 {
+			text = fmt.Appendln(text, m.Zones, m.Groups)
+		}
 	}
 	if t.DrainsPromises() {
 		text = fmt.Appendln(text, "draining")

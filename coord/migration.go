@@ -10,7 +10,8 @@ import (
 type MigrationKind string
 
 // MigrationReplace gives a node's place in the ring to an empty data directory. MigrationResize changes a tenant's
-// replication factor. MigrationZones makes the placement of replicas follow the zones of all members.
+// replication factor. MigrationZones makes the placement of replicas follow the zones of all members,
+// and regroups them.
 const (
 	MigrationAdd     MigrationKind = "add"
 	MigrationReplace MigrationKind = "replace"
@@ -62,6 +63,8 @@ type Migration struct {
 	To   int `json:"to,omitempty"`
 	// Zones maps node ids to the new zones while a MigrationZones is in progress.
 	Zones map[string]string `json:"zones,omitempty"`
+	// Groups maps node ids to the new groups likewise. It is empty before cluster version 5.
+	Groups map[string]string `json:"groups,omitempty"`
 	// Joining is the node to be added, or the new data directory and address of a replaced node.
 	Joining *StorageNode `json:"joining,omitempty"`
 	// Older is non-zero if the node runs on an outdated copy of its disk, which must be cleared first. The value is the
@@ -176,6 +179,7 @@ type PlanNode struct {
 	ID                      string
 	KeysBefore, KeysAfter   int64
 	ShareBefore, ShareAfter float64
+	GroupBefore, GroupAfter string // A group is empty while the node is no member, or the cluster has no groups.
 	// Disk is the node's space now, or zero if that is unknown.
 	Disk DiskSpace
 	// UsedAtPeak is Disk.Used at the end of the copy, and UsedAfter once the ranges that have moved away are removed.

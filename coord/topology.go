@@ -74,8 +74,17 @@ func DecodeTopology(b []byte) (Topology, error) {
 }
 
 // Ring returns the ring of the current members. During a migration, Ring returns the ring before the migration.
-func (t *Topology) Ring() (*ring.Ring, error) {
-	return t.ring(isMember, placedZone)
+func (t *Topology) Ring() (*ring.Ring, error) { return ring.New(t.RingNodes()) }
+
+// RingNodes returns a new slice with all that Ring depends on, sorted by id.
+func (t *Topology) RingNodes() []ring.Node {
+	nodes := make([]ring.Node, 0, len(t.Nodes))
+	for i := range t.Nodes {
+		if n := &t.Nodes[i]; isMember(n) {
+			nodes = append(nodes, n.OnRing())
+		}
+	}
+	return nodes
 }
 
 // NextRing returns the ring after the migration in progress, or nil if no migration is changing the ring.
@@ -84,30 +93,23 @@ func (t *Topology) NextRing() (*ring.Ring, error) {
 	if m == nil || m.Kind == MigrationResize || m.Kind == MigrationReplace {
 		return nil, nil
 	}
-	if m.Kind == MigrationZones {
-		return t.ring(isMember, func(n *StorageNode) string { return m.Zones[n.ID] })
-	}
-	return t.ring(func(n *StorageNode) bool {
-		if n.ID == m.Node {
-			return m.Kind == MigrationAdd
+
+	nodes := slices.DeleteFunc(t.RingNodes(), func(n ring.Node) bool { return n.ID == m.Node })
+	switch m.Kind {
+	case MigrationAdd:
+		if joining := t.Node(m.Node); joining != nil {
+			nodes = append(nodes, joining.OnRing())
 		}
-		return isMember(n)
-	}, placedZone)
+	case MigrationZones:
+		for i := range nodes {
+			nodes[i].Zone = m.Zones[nodes[i].ID]
+			nodes[i].Group = m.Groups[nodes[i].ID]
+		}
+	}
+	return ring.New(nodes)
 }
 
 func isMember(n *StorageNode) bool { return n.Status != NodeInactive }
-
-func placedZone(n *StorageNode) string { return n.PlacedZone }
-
-func (t *Topology) ring(member func(*StorageNode) bool, zone func(*StorageNode) string) (*ring.Ring, error) {
-	members := make([]ring.Node, 0, len(t.Nodes))
-	for i := range t.Nodes {
-		if n := &t.Nodes[i]; member(n) {
-			members = append(members, ring.Node{ID: n.ID, VirtualNodes: n.VirtualNodes, Zone: zone(n)})
-		}
-	}
-	return ring.New(members)
-}
 
 // Current returns the migration in progress, or nil.
 func (t *Topology) Current() *Migration {
@@ -217,6 +219,9 @@ type StorageNode struct {
 	// PlacedZone is the zone by which replicas are placed. PlacedZone follows Zone only when an operator applies
 	// the zones, because a new placement moves data.
 	PlacedZone string `json:"placed_zone,omitempty"`
+	// Group, such as "group-1", names the tokens that the node shares with up to two others (see package ring). Either
+	// all members have a group, or none has. Only a MigrationZones changes the group of a member.
+	Group string `json:"group,omitempty"`
 	// Joined is the topology version at which the node last became a member, or 0.
 	Joined uint64 `json:"joined,omitempty"`
 	// CleanupEpoch is the epoch since which the node may hold keys of ranges that have moved away, or 0.
@@ -229,6 +234,11 @@ type StorageNode struct {
 	Generation uint64 `json:"generation,omitempty"`
 	// Synced passes Heartbeat.Synced from the former connection to a new connection, when a node's address changes.
 	Synced uint64 `json:"-"`
+}
+
+// OnRing returns the fields that place the node's replicas.
+func (n StorageNode) OnRing() ring.Node {
+	return ring.Node{ID: n.ID, VirtualNodes: n.VirtualNodes, Zone: n.PlacedZone, Group: n.Group}
 }
 
 // Address returns HOST:PORT.

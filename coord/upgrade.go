@@ -28,7 +28,7 @@ const ClusterVersion4 ClusterVersion = 4
 
 // ClusterVersion5 is the cluster version of release 0.5.0. It tells clients that every coordinator has the HTTP route
 // for increments. With it, a backup has an index, and says whether the log of writes is on. Transactions can commit
-// in one multi-key round.
+// in one multi-key round, and storage nodes can form groups.
 const ClusterVersion5 ClusterVersion = 5
 
 const epochsPerVersion = 1_000_000_000

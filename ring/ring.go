@@ -7,6 +7,11 @@
 // are the first nodes in distinct zones clockwise from the key's token, including a
 // virtual node with exactly that token. If there are fewer zones than replicas,
 // the next distinct nodes follow. All nodes without a zone count as one zone.
+//
+// The nodes of a group have the same tokens, so a group of three holds all three replicas of its keys: it is a copyset
+// (Cidon et al., "Copysets: Reducing the Frequency of Data Loss in Cloud Storage", 2013). A smaller group takes its
+// other replicas from the next tokens. Nodes with an equal token are ordered by the low 32 bits of the token that each
+// would have without a group, and then by id.
 package ring
 
 import (
@@ -32,7 +37,11 @@ type Node struct {
 	ID           string
 	VirtualNodes int
 	Zone         string
+	Group        string `json:",omitempty"` // Group is empty if the node shares its tokens with no other.
 }
+
+// Token returns the token of the node's virtual node i, with i from 0.
+func (n Node) Token(i int) Token { return VnodeToken(cmp.Or(n.Group, n.ID), i) }
 
 // Ring maps tokens to nodes. The zero Ring has no nodes.
 type Ring struct {
@@ -49,6 +58,9 @@ type Ring struct {
 type vnode struct {
 	token Token
 	node  uint32
+	// rank orders the nodes of a group, differently at each token. Otherwise one member would hold all keys that have
+	// one replica, and another would lose all the keys that a new node takes.
+	rank uint32
 }
 
 // New builds a ring, or fails with ErrInvalidNode. Nodes may be in any order, and are copied.
@@ -72,12 +84,12 @@ func New(nodes []Node) (*Ring, error) {
 	r.vnodes = make([]vnode, 0, total)
 	for i, n := range r.nodes {
 		for v := range n.VirtualNodes {
-			r.vnodes = append(r.vnodes, vnode{VnodeToken(n.ID, v), uint32(i)})
+			r.vnodes = append(r.vnodes, vnode{token: n.Token(v), node: uint32(i), rank: uint32(VnodeToken(n.ID, v))})
 		}
 	}
 	slices.SortFunc(r.vnodes, func(a, b vnode) int {
 		// Nodes are sorted by ID, so every coordinator orders equal tokens in the same way.
-		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.node, b.node))
+		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.rank, b.rank), cmp.Compare(a.node, b.node))
 	})
 	r.index()
 	return r, nil

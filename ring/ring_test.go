@@ -239,7 +239,7 @@ func handMade(points []point) *Ring {
 	slices.SortFunc(r.nodes, func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	for _, p := range points {
 		node := slices.IndexFunc(r.nodes, func(n Node) bool { return n.ID == p.id })
-		r.vnodes = append(r.vnodes, vnode{p.token, uint32(node)})
+		r.vnodes = append(r.vnodes, vnode{token: p.token, node: uint32(node)})
 	}
 	slices.SortFunc(r.vnodes, func(a, b vnode) int {
 		return cmp.Or(cmp.Compare(a.token, b.token), cmp.Compare(a.node, b.node))

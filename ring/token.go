@@ -30,11 +30,11 @@ func hashKey(tenant, key string) Token {
 	return hash(appendParts(make([]byte, 0, size), tenant, ":", key))
 }
 
-// VnodeToken returns the token of virtual node i of a storage node, with i
-// from 0: the same hash over id + "-vnode-" + i in decimal.
-func VnodeToken(id string, i int) Token {
+// VnodeToken returns the token of virtual node i of a group, or of a storage node without
+// a group, with i from 0: the same hash over name + "-vnode-" + i in decimal.
+func VnodeToken(name string, i int) Token {
 	var buf [tokenBufferLarge]byte
-	return hash(strconv.AppendInt(appendParts(buf[:0], id, "-vnode-", ""), int64(i), 10))
+	return hash(strconv.AppendInt(appendParts(buf[:0], name, "-vnode-", ""), int64(i), 10))
 }
 
 func appendParts(b []byte, x, y, z string) []byte {

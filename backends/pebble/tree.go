@@ -156,16 +156,20 @@ func restAfter(ctx context.Context, err error) (rest time.Duration, _ error) {
 	return 0, nil
 }
 
-// edges returns the tokens at which a range can begin, in the current ring and with the nodes that are joining.
+// edges returns the tokens at which a range can begin, in the current ring and in that after the running migration.
 func (h *hashTree) edges() (edges []ring.Token) {
 	topology, err := coord.DecodeTopology(h.catalog.encodedTopology())
 	if err != nil {
 		return nil // The node has no topology yet. Checksums are right without edges, and only cost more.
 	}
 
-	for _, node := range topology.Nodes {
+	nodes := topology.RingNodes()
+	if next, err := topology.NextRing(); err == nil && next != nil {
+		nodes = append(nodes, next.Nodes()...)
+	}
+	for _, node := range nodes {
 		for i := range min(node.VirtualNodes, ring.MaxVirtualNodes) {
-			edges = append(edges, ring.VnodeToken(node.ID, i)+1)
+			edges = append(edges, node.Token(i)+1)
 		}
 	}
 	slices.Sort(edges)

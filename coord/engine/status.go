@@ -6,6 +6,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
 	"github.com/pairdb/coordinator/coord/internal/upgrade"
 )
 
@@ -58,6 +59,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		Maintenance:  maintenance,
 		Catalog:      c.Cluster.Catalog().Stats(),
 		Idempotency:  v.Topology.Idempotency, IdempotencyRejection: c.Idempotency.Rejection(),
+		RegroupingHelps: topology.RegroupingHelps(&v.Topology),
 		TargetVersion:   target,
 		ClockCorrection: c.Cluster.Clock.Correction(),
 		LastBackup:      c.Backups.Last(),

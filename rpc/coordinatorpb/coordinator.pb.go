@@ -1831,8 +1831,10 @@ type TransactResponse struct {
 	Matched       bool                   `protobuf:"varint,2,opt,name=matched,proto3" json:"matched,omitempty"` // all comparisons held
 	Results       []*StepResult          `protobuf:"bytes,3,rep,name=results,proto3" json:"results,omitempty"`  // one for each step that has run, in the same order
 	IsDuplicate   bool                   `protobuf:"varint,4,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`
-	TimeMs        int64                  `protobuf:"varint,5,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // as in PipelineResponse
-	Follow        string                 `protobuf:"bytes,6,opt,name=follow,proto3" json:"follow,omitempty"`                // as in PipelineAnswer
+	TimeMs        int64                  `protobuf:"varint,5,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`               // as in PipelineResponse
+	Follow        string                 `protobuf:"bytes,6,opt,name=follow,proto3" json:"follow,omitempty"`                              // as in PipelineAnswer
+	Group         string                 `protobuf:"bytes,7,opt,name=group,proto3" json:"group,omitempty"`                                // as in PipelineResponse
+	PartitionBy   string                 `protobuf:"bytes,8,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // as in PipelineAnswer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1905,6 +1907,20 @@ func (x *TransactResponse) GetTimeMs() int64 {
 func (x *TransactResponse) GetFollow() string {
 	if x != nil {
 		return x.Follow
+	}
+	return ""
+}
+
+func (x *TransactResponse) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *TransactResponse) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
 	}
 	return ""
 }
@@ -3039,9 +3055,13 @@ func (x *PipelineOperation) GetTransaction() []byte {
 
 // PipelineResponse contains the responses that are sent together.
 type PipelineResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Answers       []*PipelineAnswer      `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
-	TimeMs        int64                  `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // the cluster's time in Unix milliseconds, for stamp_ms; 0: send no stamps
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Answers []*PipelineAnswer      `protobuf:"bytes,1,rep,name=answers,proto3" json:"answers,omitempty"`
+	TimeMs  int64                  `protobuf:"varint,2,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // the cluster's time in Unix milliseconds, for stamp_ms; 0: send no stamps
+	// NAME/COUNT, such as group-2/150: the group and the virtual nodes of the storage node in the coordinator's process.
+	// A key is cheapest at a coordinator of the group that has the next token, but every coordinator serves every key.
+	// It is empty if the process has no member, or the cluster has fewer than two groups.
+	Group         string `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3090,6 +3110,13 @@ func (x *PipelineResponse) GetTimeMs() int64 {
 	return 0
 }
 
+func (x *PipelineResponse) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
 // PipelineAnswer is the response to one operation. It repeats only the id of the
 // request. Its fields have the same meaning as in the responses of the single RPCs.
 type PipelineAnswer struct {
@@ -3113,7 +3140,10 @@ type PipelineAnswer struct {
 	Follow string            `protobuf:"bytes,14,opt,name=follow,proto3" json:"follow,omitempty"`
 	Page   *ListKeysResponse `protobuf:"bytes,15,opt,name=page,proto3" json:"page,omitempty"` // of a listing
 	// Of a transaction: the encoded TransactResponse, without time_ms. It is never omitted, and has up to 4 MiB.
-	Transaction   []byte `protobuf:"bytes,16,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	Transaction []byte `protobuf:"bytes,16,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	// The tenant's rule, from which a client computes tokens: key, tag or tenant. It is empty if the response has no
+	// group, and may be empty after an error.
+	PartitionBy   string `protobuf:"bytes,17,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3258,6 +3288,13 @@ func (x *PipelineAnswer) GetTransaction() []byte {
 		return x.Transaction
 	}
 	return nil
+}
+
+func (x *PipelineAnswer) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
+	}
+	return ""
 }
 
 type BatchWriteRequest struct {
@@ -3904,6 +3941,8 @@ type ListKeysResponse struct {
 	// coordinator before release 0.3.0 has then ignored the option.
 	Delimiter     string `protobuf:"bytes,7,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
 	After         string `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
+	Group         string `protobuf:"bytes,9,opt,name=group,proto3" json:"group,omitempty"`                                 // as in PipelineResponse
+	PartitionBy   string `protobuf:"bytes,10,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // as in PipelineAnswer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3990,6 +4029,20 @@ func (x *ListKeysResponse) GetDelimiter() string {
 func (x *ListKeysResponse) GetAfter() string {
 	if x != nil {
 		return x.After
+	}
+	return ""
+}
+
+func (x *ListKeysResponse) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *ListKeysResponse) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
 	}
 	return ""
 }
@@ -7295,6 +7348,7 @@ type StorageNodeInfo struct {
 	DiskUsagePercent float32                `protobuf:"fixed32,7,opt,name=disk_usage_percent,json=diskUsagePercent,proto3" json:"disk_usage_percent,omitempty"` // 0 if the node did not respond
 	Zone             string                 `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
 	PlacedZone       string                 `protobuf:"bytes,9,opt,name=placed_zone,json=placedZone,proto3" json:"placed_zone,omitempty"` // the zone that the choice of replicas uses; ApplyZones makes it equal to zone
+	Group            string                 `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`                            // such as group-1: the nodes that hold the same keys; empty in a cluster without groups
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -7388,6 +7442,13 @@ func (x *StorageNodeInfo) GetZone() string {
 func (x *StorageNodeInfo) GetPlacedZone() string {
 	if x != nil {
 		return x.PlacedZone
+	}
+	return ""
+}
+
+func (x *StorageNodeInfo) GetGroup() string {
+	if x != nil {
+		return x.Group
 	}
 	return ""
 }
@@ -7491,7 +7552,7 @@ func (*ApplyZonesRequest) Descriptor() ([]byte, []int) {
 
 type ApplyZonesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	MigrationId   string                 `protobuf:"bytes,1,opt,name=migration_id,json=migrationId,proto3" json:"migration_id,omitempty"` // empty if placement uses the recorded zones already
+	MigrationId   string                 `protobuf:"bytes,1,opt,name=migration_id,json=migrationId,proto3" json:"migration_id,omitempty"` // empty if placement would stay as it is
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7777,6 +7838,8 @@ type PlannedNode struct {
 	KeysAfter      int64                  `protobuf:"varint,3,opt,name=keys_after,json=keysAfter,proto3" json:"keys_after,omitempty"`
 	ShareBefore    float64                `protobuf:"fixed64,4,opt,name=share_before,json=shareBefore,proto3" json:"share_before,omitempty"` // share of all replicas, 0 to 1
 	ShareAfter     float64                `protobuf:"fixed64,5,opt,name=share_after,json=shareAfter,proto3" json:"share_after,omitempty"`
+	GroupBefore    string                 `protobuf:"bytes,6,opt,name=group_before,json=groupBefore,proto3" json:"group_before,omitempty"` // as in StorageNodeInfo; also empty while the node is no member
+	GroupAfter     string                 `protobuf:"bytes,7,opt,name=group_after,json=groupAfter,proto3" json:"group_after,omitempty"`
 	DiskBytes      int64                  `protobuf:"varint,85,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`                    // size of the node's file system; 0 if the node has not reported it
 	DiskUsedBefore int64                  `protobuf:"varint,86,opt,name=disk_used_before,json=diskUsedBefore,proto3" json:"disk_used_before,omitempty"`   // bytes, including those of other programs
 	DiskUsedAtPeak int64                  `protobuf:"varint,87,opt,name=disk_used_at_peak,json=diskUsedAtPeak,proto3" json:"disk_used_at_peak,omitempty"` // at the end of the copy
@@ -7848,6 +7911,20 @@ func (x *PlannedNode) GetShareAfter() float64 {
 		return x.ShareAfter
 	}
 	return 0
+}
+
+func (x *PlannedNode) GetGroupBefore() string {
+	if x != nil {
+		return x.GroupBefore
+	}
+	return ""
+}
+
+func (x *PlannedNode) GetGroupAfter() string {
+	if x != nil {
+		return x.GroupAfter
+	}
+	return ""
 }
 
 func (x *PlannedNode) GetDiskBytes() int64 {
@@ -9566,6 +9643,7 @@ type ExplainedReplica struct {
 	DirtyRanges       int32                  `protobuf:"varint,10,opt,name=dirty_ranges,json=dirtyRanges,proto3" json:"dirty_ranges,omitempty"`                 // as in NodeStatus
 	Zone              string                 `protobuf:"bytes,11,opt,name=zone,proto3" json:"zone,omitempty"`
 	ServesReads       bool                   `protobuf:"varint,12,opt,name=serves_reads,json=servesReads,proto3" json:"serves_reads,omitempty"` // the node is down only for writes
+	Group             string                 `protobuf:"bytes,13,opt,name=group,proto3" json:"group,omitempty"`                                 // as in StorageNodeInfo
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -9682,6 +9760,13 @@ func (x *ExplainedReplica) GetServesReads() bool {
 		return x.ServesReads
 	}
 	return false
+}
+
+func (x *ExplainedReplica) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
 }
 
 type ExplainedLevel struct {
@@ -11181,14 +11266,16 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0fKIND_READ_RANGE\x10\x05\x12\x15\n" +
 	"\x11KIND_DELETE_RANGE\x10\x06B\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"\xd7\x01\n" +
+	"\x04_max\"\x90\x02\n" +
 	"\x10TransactResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x18\n" +
 	"\amatched\x18\x02 \x01(\bR\amatched\x12;\n" +
 	"\aresults\x18\x03 \x03(\v2!.pairdb.coordinator.v1.StepResultR\aresults\x12!\n" +
 	"\fis_duplicate\x18\x04 \x01(\bR\visDuplicate\x12\x17\n" +
 	"\atime_ms\x18\x05 \x01(\x03R\x06timeMs\x12\x16\n" +
-	"\x06follow\x18\x06 \x01(\tR\x06follow\"\xa3\x02\n" +
+	"\x06follow\x18\x06 \x01(\tR\x06follow\x12\x14\n" +
+	"\x05group\x18\a \x01(\tR\x05group\x12!\n" +
+	"\fpartition_by\x18\b \x01(\tR\vpartitionBy\"\xa3\x02\n" +
 	"\n" +
 	"StepResult\x12\x16\n" +
 	"\x06absent\x18\x01 \x01(\bR\x06absent\x12\x14\n" +
@@ -11301,10 +11388,11 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tKIND_LIST\x10\x05\x12\x11\n" +
 	"\rKIND_TRANSACT\x10\x06B\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"l\n" +
+	"\x04_max\"\x82\x01\n" +
 	"\x10PipelineResponse\x12?\n" +
 	"\aanswers\x18\x01 \x03(\v2%.pairdb.coordinator.v1.PipelineAnswerR\aanswers\x12\x17\n" +
-	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\"\xe8\x04\n" +
+	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\x12\x14\n" +
+	"\x05group\x18\x03 \x01(\tR\x05group\"\x8b\x05\n" +
 	"\x0ePipelineAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.pairdb.coordinator.v1.OperationStatusR\x06status\x12\x14\n" +
@@ -11323,7 +11411,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04type\x18\r \x01(\tR\x04type\x12\x16\n" +
 	"\x06follow\x18\x0e \x01(\tR\x06follow\x12;\n" +
 	"\x04page\x18\x0f \x01(\v2'.pairdb.coordinator.v1.ListKeysResponseR\x04page\x12 \n" +
-	"\vtransaction\x18\x10 \x01(\fR\vtransaction\"\x8f\x01\n" +
+	"\vtransaction\x18\x10 \x01(\fR\vtransaction\x12!\n" +
+	"\fpartition_by\x18\x11 \x01(\tR\vpartitionBy\"\x8f\x01\n" +
 	"\x11BatchWriteRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12 \n" +
 	"\vconsistency\x18\x02 \x01(\tR\vconsistency\x12;\n" +
@@ -11373,7 +11462,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\"\n" +
 	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\x12\x1d\n" +
 	"\n" +
-	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xb5\x02\n" +
+	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xee\x02\n" +
 	"\x10ListKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
@@ -11382,7 +11471,10 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\bprefixes\x18\x05 \x03(\tR\bprefixes\x12>\n" +
 	"\bmetadata\x18\x06 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadata\x12\x1c\n" +
 	"\tdelimiter\x18\a \x01(\tR\tdelimiter\x12\x14\n" +
-	"\x05after\x18\b \x01(\tR\x05after\"\xe0\x02\n" +
+	"\x05after\x18\b \x01(\tR\x05after\x12\x14\n" +
+	"\x05group\x18\t \x01(\tR\x05group\x12!\n" +
+	"\fpartition_by\x18\n" +
+	" \x01(\tR\vpartitionBy\"\xe0\x02\n" +
 	"\x0fScanKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
@@ -11645,7 +11737,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x17AcceptOlderDisksRequest\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\"F\n" +
 	"\x18AcceptOlderDisksResponse\x12*\n" +
-	"\x11accepted_node_ids\x18\x01 \x03(\tR\x0facceptedNodeIds\"\x91\x02\n" +
+	"\x11accepted_node_ids\x18\x01 \x03(\tR\x0facceptedNodeIds\"\xa7\x02\n" +
 	"\x0fStorageNodeInfo\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
@@ -11657,7 +11749,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x12disk_usage_percent\x18\a \x01(\x02R\x10diskUsagePercent\x12\x12\n" +
 	"\x04zone\x18\b \x01(\tR\x04zone\x12\x1f\n" +
 	"\vplaced_zone\x18\t \x01(\tR\n" +
-	"placedZone\"\xb6\x01\n" +
+	"placedZone\x12\x14\n" +
+	"\x05group\x18\n" +
+	" \x01(\tR\x05group\"\xb6\x01\n" +
 	"\x15PlanNodeChangeRequest\x12>\n" +
 	"\x03add\x18\x01 \x01(\v2,.pairdb.coordinator.v1.AddStorageNodeRequestR\x03add\x12G\n" +
 	"\x06remove\x18\x02 \x01(\v2/.pairdb.coordinator.v1.RemoveStorageNodeRequestR\x06remove\x12\x14\n" +
@@ -11686,7 +11780,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"to_node_id\x18\x02 \x01(\tR\btoNodeId\x12\x16\n" +
 	"\x06ranges\x18\x03 \x01(\x03R\x06ranges\x12\x12\n" +
 	"\x04keys\x18\x04 \x01(\x03R\x04keys\x12\x14\n" +
-	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"\xc6\x02\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"\x8a\x03\n" +
 	"\vPlannedNode\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1f\n" +
 	"\vkeys_before\x18\x02 \x01(\x03R\n" +
@@ -11695,7 +11789,10 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"keys_after\x18\x03 \x01(\x03R\tkeysAfter\x12!\n" +
 	"\fshare_before\x18\x04 \x01(\x01R\vshareBefore\x12\x1f\n" +
 	"\vshare_after\x18\x05 \x01(\x01R\n" +
-	"shareAfter\x12\x1d\n" +
+	"shareAfter\x12!\n" +
+	"\fgroup_before\x18\x06 \x01(\tR\vgroupBefore\x12\x1f\n" +
+	"\vgroup_after\x18\a \x01(\tR\n" +
+	"groupAfter\x12\x1d\n" +
 	"\n" +
 	"disk_bytes\x18U \x01(\x03R\tdiskBytes\x12(\n" +
 	"\x10disk_used_before\x18V \x01(\x03R\x0ediskUsedBefore\x12)\n" +
@@ -11839,7 +11936,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0etransaction_id\x18\x01 \x01(\tR\rtransactionId\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\tR\x06record\x12\x19\n" +
 	"\bsince_ms\x18\x03 \x01(\x03R\asinceMs\x12\x14\n" +
-	"\x05state\x18\x04 \x01(\tR\x05state\"\xee\x02\n" +
+	"\x05state\x18\x04 \x01(\tR\x05state\"\x84\x03\n" +
 	"\x10ExplainedReplica\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -11854,7 +11951,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\fdirty_ranges\x18\n" +
 	" \x01(\x05R\vdirtyRanges\x12\x12\n" +
 	"\x04zone\x18\v \x01(\tR\x04zone\x12!\n" +
-	"\fserves_reads\x18\f \x01(\bR\vservesReads\"X\n" +
+	"\fserves_reads\x18\f \x01(\bR\vservesReads\x12\x14\n" +
+	"\x05group\x18\r \x01(\tR\x05group\"X\n" +
 	"\x0eExplainedLevel\x12 \n" +
 	"\vconsistency\x18\x01 \x01(\tR\vconsistency\x12\x12\n" +
 	"\x04need\x18\x02 \x01(\x05R\x04need\x12\x10\n" +

@@ -68,6 +68,15 @@ func (l *layout) replicas(token ring.Token, rf int) (ids []string) {
 	return ids
 }
 
+// group returns the group of a member, and "" for any other node.
+func (l *layout) group(id string) string {
+	at := slices.IndexFunc(l.nodes, func(n ring.Node) bool { return n.ID == id })
+	if at < 0 {
+		return ""
+	}
+	return l.nodes[at].Group
+}
+
 func (l *layout) factor(tenant *coord.Tenant) int {
 	return cmp.Or(l.resized[tenant.Keyspace], tenant.ReplicationFactor)
 }

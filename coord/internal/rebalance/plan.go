@@ -104,6 +104,7 @@ func (f *forecast) plan() coord.Plan {
 		n := coord.PlanNode{
 			ID: id, KeysBefore: l.before.keys, KeysAfter: l.after.keys,
 			ShareBefore: l.shareBefore, ShareAfter: l.shareAfter, Disk: f.disks[id].DiskSpace,
+			GroupBefore: f.before.group(id), GroupAfter: f.after.group(id),
 		}
 		if n.Disk.Known() {
 			used := f.diskAtStart(id).Used

@@ -51,6 +51,7 @@ func WithMember(t *coord.Topology, n coord.StorageNode) coord.Topology {
 	next := NextVersion(t)
 	n.Status = coord.NodeActive
 	n.PlacedZone = zoneOfJoining(t, &n)
+	n.Group = groupOfJoining(t, &n)
 	setNode(&next, n)
 	next.Epoch++
 	return next
@@ -88,8 +89,10 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	switch n := next.Node(m.Node); m.Kind {
 	case coord.MigrationAdd:
 		n.PlacedZone = zoneOfJoining(t, n)
+		n.Group = groupOfJoining(t, n)
 	case coord.MigrationZones:
 		m.Zones = RecordedZones(t)
+		m.Groups = regrouped(t)
 	case coord.MigrationRemove:
 		n.Status = coord.NodeDraining
 	case coord.MigrationReplace:
@@ -117,6 +120,7 @@ func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, er
 	case coord.MigrationZones:
 		for i := range next.Nodes {
 			next.Nodes[i].PlacedZone = m.Zones[next.Nodes[i].ID]
+			next.Nodes[i].Group = m.Groups[next.Nodes[i].ID]
 		}
 		markForCleanup(&next, "")
 	case coord.MigrationRemove:
@@ -246,7 +250,8 @@ func endMigration(
 	m.Status = status
 	m.EndedAt = now
 	ended := *m
-	m.Zones = nil // An ended migration need not keep the zones, which each StorageNode has.
+	m.Zones = nil // An ended migration need not keep the zones and groups, which each StorageNode has.
+	m.Groups = nil
 	m.Damaged = nil
 	m.PausedFor = ""
 	return next, ended, nil

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // CheckStep returns a coord.ErrInvariant unless a step may follow t. Every step must pass before it is stored. Writing
@@ -27,6 +26,10 @@ func CheckStep(t *coord.Topology, step *coord.TopologyStep) error {
 	// Nodes tell rings apart only by their epochs. Two quorums under one epoch need not intersect.
 	if next.Epoch == t.Epoch && !sameQuorums(t, next) {
 		return coord.Invariant("topology %d changes quorums within epoch %d", next.Version, t.Epoch)
+	}
+
+	if err := checkGroups(next); err != nil {
+		return err
 	}
 
 	current := next.Current()
@@ -52,20 +55,11 @@ func sameQuorums(t, next *coord.Topology) bool {
 			return false
 		}
 	}
-	return slices.Equal(members(t), members(next)) && reflect.DeepEqual(votesOf(t.Current()), votesOf(next.Current()))
+	return slices.Equal(t.RingNodes(), next.RingNodes()) &&
+		reflect.DeepEqual(votesOf(t.Current()), votesOf(next.Current()))
 }
 
 func isMember(n coord.StorageNode) bool { return n.Status != coord.NodeInactive }
-
-// members returns all that the ring of t depends on.
-func members(t *coord.Topology) (nodes []ring.Node) {
-	for _, n := range t.Nodes {
-		if isMember(n) {
-			nodes = append(nodes, ring.Node{ID: n.ID, VirtualNodes: n.VirtualNodes, Zone: n.PlacedZone})
-		}
-	}
-	return nodes
-}
 
 // votesOf returns only the fields of a running migration that decide quorums. The argument may be nil.
 func votesOf(m *coord.Migration) coord.Migration {
@@ -73,7 +67,7 @@ func votesOf(m *coord.Migration) coord.Migration {
 		return coord.Migration{}
 	}
 	return coord.Migration{
-		ID: m.ID, Kind: m.Kind, Node: m.Node, Keyspace: m.Keyspace, To: m.To, Zones: m.Zones,
+		ID: m.ID, Kind: m.Kind, Node: m.Node, Keyspace: m.Keyspace, To: m.To, Zones: m.Zones, Groups: m.Groups,
 		AcceptLoss: m.AcceptLoss, AlsoLost: m.AlsoLost, Partial: m.Partial, Damaged: m.Damaged,
 	}
 }

@@ -34,7 +34,7 @@ func draw(s coord.Status) *shownRing {
 			continue
 		}
 		for v := range n.VirtualNodes {
-			places = append(places, place{ring.VnodeToken(n.ID, v), len(shown.Nodes)})
+			places = append(places, place{n.OnRing().Token(v), len(shown.Nodes)})
 		}
 		shown.Nodes = append(shown.Nodes, n.ID)
 	}

@@ -33,7 +33,7 @@ func (z *zoneRisks) find(nodes []coord.NodeState, factors []int) []ZoneRisk {
 	several := false
 	for i := range nodes {
 		if n := &nodes[i]; n.Status != coord.NodeInactive {
-			members = append(members, ring.Node{ID: n.ID, VirtualNodes: n.VirtualNodes, Zone: n.PlacedZone})
+			members = append(members, n.OnRing())
 			zones[n.ID] = n.Zone
 			several = several || n.Zone != zones[members[0].ID]
 		}
