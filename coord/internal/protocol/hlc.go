@@ -167,11 +167,9 @@ func (h *HLC) nextTimestamp(shard *hlcShard, seen, lastIssued int64) (int64, coo
 		return timestamp, coord.IntentPropose // This HLC is not the broken clock.
 	}
 
-	// Replicas accept a timestamp far in the future only if it is just above the version that they hold. If it is
-	// over a second above, this HLC must be restarted.
-	if timestamp-seen > int64(time.Second) {
-		h.signalStuck()
-	}
+	// This HLC may be the broken clock, so a replica accepts the timestamp only if it is just above all that the replica
+	// knows of the key. That need not hold for a quorum, however often the write is repeated.
+	h.signalStuck()
 	return timestamp, coord.IntentWrite
 }
 

@@ -167,3 +167,23 @@ func TestHLCBallotIsNewForEveryKey(t *testing.T) {
 		t.Errorf("got the version %v after the ballot %v", &next, ballot)
 	}
 }
+
+// After a step back of the wall clock, a write that is just above one replica's version may be far above that of the
+// others. They reject it until the HLC has a new incarnation, which passes the timestamp on as a replica's.
+func TestHLCThatIsFarAheadAsksForAnIncarnationOnAnyKey(t *testing.T) {
+	wall := time.Unix(1_700_000_000, 0)
+	h := newTestHLC(func() time.Time { return wall })
+	ahead, _ := h.issue(7, "t", "k", 0, nil, false)
+	wall = wall.Add(-time.Hour)
+
+	h.issue(7, "t", "k", ahead.Timestamp, nil, false)
+	if len(h.Stuck) == 0 {
+		t.Fatal("the HLC has not signalled that it is stuck")
+	}
+
+	h.Reincarnate(coord.Writer{ID: "c1", Incarnation: 2})
+	_, intent := h.issue(7, "t", "k", ahead.Timestamp, nil, false)
+	if intent != coord.IntentPropose || len(h.Stuck) != 0 {
+		t.Errorf("the new incarnation writes with intent %v, and has %d signals", intent, len(h.Stuck))
+	}
+}
