@@ -60,6 +60,7 @@ type simFigures struct {
 	expiredHints int64
 	unfinished   int64 // proposals and hints that were left to the comparison of replicas
 	updates      int64 // that have succeeded
+	regroupings  int64 // that have completed
 	rounds       roundCounts
 }
 
@@ -73,6 +74,7 @@ func (f *simFigures) add(x *simFigures) {
 	f.expiredHints += x.expiredHints
 	f.unfinished += x.unfinished
 	f.updates += x.updates
+	f.regroupings += x.regroupings
 	f.rounds.add(&x.rounds)
 }
 
@@ -89,6 +91,10 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	if direct == nil && seed%7 >= 1 && seed%7 <= 3 {
 		s.swarm.enableTransactions(s.dice)
 	}
+	if direct == nil && seed%4 == 2 {
+		s.swarm.groups = true
+		s.swarm.nodes = max(s.swarm.nodes, 4+s.IntN(maxSimMembers-3))
+	}
 	if direct != nil {
 		s.swarm.leases = false
 		s.swarm.zones = 0
@@ -99,7 +105,7 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 		&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime, direct == nil && seed%2 == 1,
 	}
 	s.firstEpoch = 1
-	if w.transactions > 0 {
+	if w.transactions > 0 || w.groups {
 		s.firstEpoch = coord.ClusterVersion5.FirstEpoch()
 	}
 	t := coord.Topology{Version: 1, Epoch: s.firstEpoch}
@@ -109,6 +115,9 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 			ID: id, UUID: id, Host: id, VirtualNodes: simVirtualNodes, Status: coord.NodeActive,
 		})
 		s.addNode(id, id)
+	}
+	if w.groups && s.chance(0.7) {
+		s.formGroups(t.Nodes)
 	}
 	for i, rf := range w.tenants {
 		id := "t" + strconv.Itoa(i)
@@ -167,8 +176,19 @@ const (
 	simVirtualNodes = 4
 	// maxSimNodes is the maximum number of data directories in a run.
 	maxSimNodes   = 16
-	maxSimMembers = 7
+	maxSimMembers = 8
 )
+
+// formGroups puts the nodes into groups of random sizes, as joins and removals leave them.
+func (s *sim) formGroups(nodes []coord.StorageNode) {
+	for number := 1; len(nodes) > 0; number++ {
+		size := min(int(s.pick(1, 2, 3, 3)), len(nodes))
+		for i := range size {
+			nodes[i].Group = "group-" + strconv.Itoa(number)
+		}
+		nodes = nodes[size:]
+	}
+}
 
 // addNode creates a storage node with an empty data directory.
 func (s *sim) addNode(id, uuid string) *simReplica {

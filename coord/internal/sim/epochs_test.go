@@ -59,6 +59,8 @@ func (s *sim) changeTopology() {
 	switch {
 	case s.swarm.zones > 0 && s.chance(0.2):
 		s.moveZones()
+	case s.swarm.groups && topology.RegroupingHelps(t) && s.chance(0.3):
+		s.beginChange(coord.Migration{Kind: coord.MigrationZones})
 	case kind == changeAdd && len(t.Nodes) < maxSimMembers:
 		s.addMember(least)
 	case kind == changeRemove && len(t.Nodes) > max(most, 2):
@@ -239,6 +241,9 @@ func (s *sim) advanceChange() {
 		}
 	}
 	if done {
+		if t.Current().Kind == coord.MigrationZones && topology.RegroupingHelps(t) {
+			s.figures.regroupings++
+		}
 		next, resize, err := topology.Finish(t, worldEpoch)
 		s.setTopology(s.must(next, err), resize)
 	}

@@ -73,6 +73,9 @@ func TestSimulation(t *testing.T) {
 	}
 	if total.seeds >= 200 {
 		total.figures.rounds.checkAllOccurred(t)
+		if total.figures.regroupings == 0 {
+			t.Error("no run has regrouped its nodes")
+		}
 	}
 }
 

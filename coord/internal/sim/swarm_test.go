@@ -62,7 +62,8 @@ type swarm struct {
 	tenants      []int // their replication factors
 	keys         int   // of all tenants together
 	clients      int
-	zones        int // of storage nodes; they change during a run
+	zones        int  // of storage nodes; they change during a run
+	groups       bool // the cluster version allows groups, and the nodes are regrouped during a run
 
 	timeout     time.Duration // of an operation
 	latency     [2]time.Duration
@@ -83,7 +84,7 @@ type swarm struct {
 	levels         [4]float64 // weights, by Level
 	sticky         bool       // a client stays with a coordinator that responds
 
-	transactions float64       // share of operations that try a multi-key round; 0: the cluster version has none
+	transactions float64       // share of operations that try a multi-key round
 	onlyRead     float64       // share of their keys that they do not change
 	strands      float64       // share of the proposals of multi-key rounds that reach only a few replicas
 	stragglers   float64       // chance that such a proposal reaches another replica late
@@ -282,8 +283,10 @@ func (w *swarm) String() string {
 			on = append(on, fmt.Sprintf("%s/%v", k, w.every[k]))
 		}
 	}
-	return fmt.Sprintf("coordinators=%d nodes=%d factors=%v keys=%d clients=%d timeout=%v idempotent=%g levels=%v "+
-		"skew=%v drift=%d brutal=%t churn=%v%v collect=%v transactions=%g strands=%g sweep=%v faults=%v",
-		w.coordinators, w.nodes, w.tenants, w.keys, w.clients, w.timeout, w.idempotent, w.levels[1:], w.skew, w.drift,
-		w.brutal, w.churn, w.changes, w.collect, w.transactions, w.strands, w.sweep, on)
+	return fmt.Sprintf("coordinators=%d nodes=%d groups=%t factors=%v keys=%d clients=%d timeout=%v "+
+		"idempotent=%g levels=%v skew=%v drift=%d brutal=%t churn=%v%v collect=%v "+
+		"transactions=%g strands=%g sweep=%v faults=%v",
+		w.coordinators, w.nodes, w.groups, w.tenants, w.keys, w.clients, w.timeout,
+		w.idempotent, w.levels[1:], w.skew, w.drift, w.brutal, w.churn, w.changes, w.collect,
+		w.transactions, w.strands, w.sweep, on)
 }
