@@ -106,8 +106,8 @@ sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (
 	$(TEST) $(SIM) -run 'TestSimulation$$|TestLocks' -v -timeout 0 \
 		$(if $(SEED),-sim.seed=$(SEED),-sim.runs=$(or $(RUNS),100000) -sim.results=$(CURDIR)/sim-results.tsv)
 
-cluster: ## the real engine in virtual time with random faults; RUNS=n runs, from SEED=n on
-	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults \
+cluster: ## the real engine in virtual time with random faults; RUNS=n runs, from SEED=n on; WIDE=1 for 7 to 9 nodes
+	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults $(if $(WIDE),-v -cluster.only-wide) \
 		-cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
 
 month: ## a quiet month in virtual time, in which nothing may grow; DAYS=n, a multiple of 4; minutes for each day

@@ -48,6 +48,10 @@ type Config struct {
 	VirtualNodes      int // of each node; default 4
 	Coordinators      int // that Run starts, named c1, c2, ...; default 2
 	ReplicationFactor int // of Tenant; default 3
+	// Zones are given to n1, n2, ... in turn, also to later nodes. Default: no zones.
+	Zones []string
+	// Weights multiply VirtualNodes, in turn like Zones. Default: all nodes have the same weight.
+	Weights []int
 	// PartitionBy is the partition rule of Tenant.
 	PartitionBy ring.PartitionRule
 	// MemoryBytes is the memory of each node; default: the least possible.

@@ -14,7 +14,7 @@ import (
 // SpareNode returns a storage node that is down, on a new host. The id may be that of a member. Heal, Nodes and
 // Members leave the node out.
 func (c *Cluster) SpareNode(id, host string, disk Snapshot) *Node {
-	n := &Node{ID: id, Supports: c.config.Supports, cluster: c, host: host}
+	n := &Node{ID: id, VirtualNodes: c.config.VirtualNodes, Supports: c.config.Supports, cluster: c, host: host}
 	n.Mount(disk)
 	c.hosts.Store(host, n)
 	c.extras = append(c.extras, n.Crash)

@@ -32,7 +32,7 @@ func (c *Cluster) Refresh() {
 
 // Registration returns the node as an operator would register it.
 func (n *Node) Registration() coord.StorageNode {
-	return coord.StorageNode{ID: n.ID, Host: n.host, Port: 1, VirtualNodes: n.cluster.config.VirtualNodes, Zone: n.Zone}
+	return coord.StorageNode{ID: n.ID, Host: n.host, Port: 1, VirtualNodes: n.VirtualNodes, Zone: n.Zone}
 }
 
 // Add starts to add a node, or to rebuild a member that has lost its disk.
@@ -55,6 +55,21 @@ func (c *Cluster) Resize(replicationFactor int) coord.Migration {
 		_, m, err := c.Engine().Members.SetReplicationFactor(c.ctx, Tenant, replicationFactor)
 		return m, err
 	})
+}
+
+// Regroup starts to regroup the members, and to apply their zones. The migration has no id if nothing would change.
+func (c *Cluster) Regroup() coord.Migration {
+	return c.change("regroup", func() (coord.Migration, error) { return c.Engine().Members.ApplyZones(c.ctx) })
+}
+
+// Groups returns the ids of the members, by the name of their group. Without groups, the only name is empty.
+func (c *Cluster) Groups() map[string][]string {
+	groups := map[string][]string{}
+	t := c.Topology()
+	for _, n := range t.RingNodes() {
+		groups[n.Group] = append(groups[n.Group], n.ID)
+	}
+	return groups
 }
 
 // change submits a topology change. Other coordinators are not told, so they

@@ -16,8 +16,9 @@ import (
 
 // Node is the machine of a storage node.
 type Node struct {
-	ID   string
-	Zone string // used by Cluster.Add
+	ID           string
+	Zone         string // used by Cluster.Add
+	VirtualNodes int    // used by Cluster.Add
 	// Supports are the cluster versions of the build with which it starts next.
 	Supports coord.ClusterVersions
 
@@ -52,11 +53,21 @@ func (c *Cluster) NewNode() *Node {
 		ID: fmt.Sprint("n", len(c.nodes)+1), Supports: c.config.Supports, cluster: c, files: vfs.NewCrashableMem(),
 	}
 	n.host = n.ID
+	n.Zone = inTurn(c.config.Zones, len(c.nodes))
+	n.VirtualNodes = c.config.VirtualNodes * max(inTurn(c.config.Weights, len(c.nodes)), 1)
 	c.nodes = append(c.nodes, n)
 	c.hosts.Store(n.host, n)
 	c.mu.Unlock()
 	n.Start()
 	return n
+}
+
+// inTurn returns element i of the endless repetition of some values, or zero if there are none.
+func inTurn[T any](values []T, i int) (value T) {
+	if len(values) > 0 {
+		value = values[i%len(values)]
+	}
+	return value
 }
 
 // Start starts the node, unless it is running.

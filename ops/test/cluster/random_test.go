@@ -23,6 +23,7 @@ var (
 
 	onlyTransactions = flag.Bool("cluster.only-transactions", false,
 		"leave out damaged files and the workloads without transactions, which cost most")
+	onlyWide = flag.Bool("cluster.only-wide", false, "give every run with random faults seven or more nodes")
 )
 
 // maxSkew is how far a random fault sets a clock ahead or back.
@@ -87,11 +88,16 @@ type randomRun struct {
 	lateAttempts     bool // lateAttempts ends the run with Cluster.VerifyLateAttempts.
 	together         bool // together is set if all keys have the same replicas at first.
 	strikes          bool // strikes adds faults that are aimed at multi-key rounds.
+	wide             bool // wide is set by widen.
+	gaps             int  // gaps is the number of members that leave before the workloads start.
+
+	reached tally // reached counts what a wide run has met.
 }
 
 // eachRun starts a run for each seed, after adjust has changed it. The totals are complete when the test cleans up.
 func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workload) *commitTotals {
 	totals := countCommits(t)
+	widths := countWideRuns(t)
 	for i := range uint64(*runs) {
 		seed := *firstSeed + i
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -101,10 +107,14 @@ func eachRun(t *testing.T, adjust func(*randomRun), workloads ...cluster.Workloa
 			t.Parallel()
 			run := newRandomRun(seed)
 			adjust(run)
+			if *onlyWide || isWide(seed) {
+				widen(run)
+			}
 			run.strikes = true
 			cluster.Run(t, run.Config, func(c *cluster.Cluster) {
 				randomFaults(run, workloads)(c)
 				totals.addRun(c.Commits())
+				widths.add(run.reached)
 			})
 		})
 	}
@@ -139,11 +149,12 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 	const minSucceeded = 60
 	seed := run.Seed
 	return func(c *cluster.Cluster) {
-		n := &nemesis{c: c, rand: rand.New(rand.NewPCG(seed, 2)), slips: rand.New(rand.NewPCG(seed, 3))}
+		n := &nemesis{randomRun: run, c: c, rand: rand.New(rand.NewPCG(seed, 2))}
+		n.slips = rand.New(rand.NewPCG(seed, 3))
 		n.aims = rand.New(rand.NewPCG(seed, 7))
-		n.fewestNodes = run.fewestNodes
-		n.together = run.together
-		n.strikes = run.strikes
+		if run.wide {
+			n.beginWide()
+		}
 		c.Start(workloads...)
 		n.dumps = []cluster.Dump{c.EmptyDump(), c.DumpMetadata()}
 		enough := func() bool {
@@ -204,15 +215,14 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 // nemesis chooses faults. It has its own generator, so that a seed selects the
 // same faults under every schedule.
 type nemesis struct {
+	*randomRun
 	c     *cluster.Cluster
 	rand  *rand.Rand
 	slips *rand.Rand     // slips chooses the mistakes of operators.
 	aims  *rand.Rand     // aims chooses the faults that are aimed at multi-key rounds.
 	dumps []cluster.Dump // of the metadata store, at earlier moments
 	// reverted is the topology that the metadata store had when it last went back.
-	reverted          coord.Topology
-	fewestNodes       int
-	together, strikes bool // These are the fields of randomRun.
+	reverted coord.Topology
 }
 
 func oneOf[T any](n *nemesis, from ...T) T { return from[n.rand.IntN(len(from))] }
@@ -223,7 +233,7 @@ func (n *nemesis) pause(about time.Duration) {
 
 func (n *nemesis) injectFault() {
 	c := n.c
-	node := oneOf(n, c.Members()...)
+	node := oneOf(n, n.targets()...)
 	co := oneOf(n, c.Coordinators...)
 	reach := oneOf(n, cluster.Rejected, cluster.Silent, cluster.OneWay)
 	skew := oneOf(n, -maxSkew, -time.Second, time.Second, maxSkew/3, maxSkew)
@@ -344,6 +354,10 @@ func (n *nemesis) changeTopology() (await func()) {
 		node = c.Node(oneOf(n, replicaIDs(c, "k")...)) // The other nodes have no key that could move or be damaged.
 	}
 	spare := len(members) > max(tenant.ReplicationFactor, n.fewestNodes)
+	if n.wide && n.wantsRegrouping() {
+		return n.regroup(node, tenant.ReplicationFactor, spare)
+	}
+
 	var submit func() coord.Migration
 	switch kind := n.rand.IntN(8); {
 	case n.together && n.aims.IntN(3) == 0:
@@ -375,6 +389,7 @@ func (n *nemesis) changeTopology() (await func()) {
 		node.Revert(snapshot)
 		return func() { c.AwaitRebuild(*topology.Node(node.ID)) }
 	case kind == 6 && !*onlyTransactions:
+		node = oneOf(n, replicasOf(c, "pad0")...) // In a group, a node may come last at each of its few tokens.
 		node.Pad(24)
 		node.Damage(ring.Token(n.rand.Uint64()))
 		n.pause(time.Second)
@@ -382,12 +397,17 @@ func (n *nemesis) changeTopology() (await func()) {
 	default:
 		return func() {}
 	}
-	m := submit()
+	return n.submit(submit)
+}
+
+// submit starts a migration, and returns a function that waits until it has completed.
+func (n *nemesis) submit(start func() coord.Migration) (await func()) {
+	m := start()
 	return func() {
 		if n.dropped(m.ID) {
-			m = submit() // as an operator would
+			m = start() // as an operator would
 		}
-		c.Await(m)
+		n.c.Await(m)
 	}
 }
 
