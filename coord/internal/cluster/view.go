@@ -25,6 +25,7 @@ type View struct {
 	Next        *ring.Ring       // Next is the ring after the running migration, or nil if the members stay the same.
 	NextMembers []*Peer
 	Peers       map[string]*Peer // Peers contains all registered nodes, by id.
+	groupTexts  []string         // groupTexts is the result of groupTexts for Ring.
 	covered     atomic.Pointer[coverage]
 	replaced    chan struct{}
 }
@@ -204,6 +205,7 @@ func newView(t coord.Topology, peers map[string]*Peer) (v *View, err error) {
 		return nil, fmt.Errorf("build ring of epoch %d: %w", t.Epoch, err)
 	}
 	v.Members = v.PeersOf(v.Ring)
+	v.groupTexts = groupTexts(v.Ring)
 	if v.Next != nil {
 		v.NextMembers = v.PeersOf(v.Next)
 	}

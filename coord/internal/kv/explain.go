@@ -75,6 +75,11 @@ func (x *Executor) Reachable(tenant, key string) bool {
 	return !ok || v.Reachable(t, key, x.cluster.Clock.Now())
 }
 
+// Home is cluster.Cluster.Home.
+func (x *Executor) Home(tenant string) (cluster.Home, cluster.HomeState) {
+	return x.cluster.Home(tenant)
+}
+
 // Trip returns the expected round-trip time to the faster majority of a key's replicas.
 func (x *Executor) Trip(tenant, key string) time.Duration {
 	v, t, ok := x.cluster.Tenants.Ready(context.Background(), tenant)

@@ -17,7 +17,7 @@ const maxBadRecords = 3
 // open begins an attempt by taking a transaction record from the pool. The record usually is marked as open already.
 func (g *group) open() error {
 	g.notePath()
-	r, err := g.takeRecord()
+	r, err := g.takeReachableRecord()
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (m *Manager) openSpare(taken *record) {
 		return
 	}
 	m.background(func() {
-		r, err := m.pools.take(m.life, taken.tenant, m.options.NodeID)
+		r, err := m.takeRecord(m.life, taken.tenant)
 		if err != nil {
 			return
 		}

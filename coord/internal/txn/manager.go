@@ -36,6 +36,8 @@ type Store interface {
 	Trip(tenant, key string) time.Duration
 	// Reachable reports whether a quorum of a key's replicas is expected to respond.
 	Reachable(tenant, key string) bool
+	// Home returns the keys of a tenant that lie in the coordinator's own group.
+	Home(tenant string) (cluster.Home, cluster.HomeState)
 	// Charge bills a tenant for bytes of values, in addition to what the operations have billed.
 	Charge(tenant string, bytes int)
 }

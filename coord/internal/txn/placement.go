@@ -1,18 +1,22 @@
 package txn
 
 import (
+	"context"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
 
-// takeRecord takes a transaction record from the pool, and passes over those whose replicas are known to be down.
+// takeReachableRecord takes a transaction record, and passes over those whose replicas are known to be down.
 // Records do not follow partitions, because the first transaction in each partition would then have to open one.
-func (g *group) takeRecord() (*record, error) {
+func (g *group) takeReachableRecord() (*record, error) {
 	m := g.m
 	for tries := 1; ; tries++ {
-		r, err := m.pools.take(g.ctx, g.tenant, m.options.NodeID)
+		r, err := m.takeRecord(g.ctx, g.tenant)
 		if err != nil || tries == maxRecords || m.store.Reachable(g.tenant, r.key) {
 			return r, err
 		}
@@ -22,6 +26,56 @@ func (g *group) takeRecord() (*record, error) {
 		r.failure = coord.ErrNoQuorum
 		m.pools.put(r)
 	}
+}
+
+// takeRecord takes a transaction record from the pool, and renames it if its name no longer fits. The stored record of
+// a former name is left to ResolveAbandoned.
+func (m *Manager) takeRecord(ctx context.Context, tenant string) (*record, error) {
+	home, state := m.store.Home(tenant)
+	r, scatter, err := m.pools.take(ctx, tenant, state == cluster.HomeDegraded)
+	switch {
+	case err != nil:
+		return nil, err
+	case scatter:
+		home = cluster.Home{}
+	case state == cluster.HomeUnknown:
+		home = r.home
+	}
+
+	// A record is named after its coordinator, whose former name another process may have taken. Sharing its records
+	// would be safe, but the two would abort each other's transactions.
+	owner := m.options.NodeID()
+	if r.name != "" && r.owner == owner && r.home == home {
+		return r, nil
+	}
+	if name := recordName(owner, r.number, home); name != r.name {
+		r = &record{
+			pool: r.pool, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name),
+			owner: owner, number: r.number,
+		}
+		r.renew()
+	}
+	r.home = home
+	return r, nil
+}
+
+// maxNameSuffix ends the search of recordName, which needs about as many tries as there are groups. With three digits
+// here and in a record's number, a name stays within coord.MaxRecordNameBytes.
+const maxNameSuffix = 999
+
+// recordName returns the first of OWNER/NUMBER, OWNER/NUMBER.1, OWNER/NUMBER.2 and so on that lies in home, where the
+// calls for the record share their messages with the coordinator's other calls. If none does, it returns the first.
+func recordName(owner string, number int, home cluster.Home) string {
+	plain := owner + "/" + strconv.Itoa(number)
+	if home.Has(coord.RecordKey(plain)) {
+		return plain
+	}
+	for suffix := 1; suffix <= maxNameSuffix; suffix++ {
+		if name := plain + "." + strconv.Itoa(suffix); home.Has(coord.RecordKey(name)) {
+			return name
+		}
+	}
+	return plain
 }
 
 // anyName returns a key of the group, or else a name in the partition of a range, if the range has one.

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"maps"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -38,6 +37,7 @@ type record struct {
 	recordUse
 
 	// These fields outlast an attempt.
+	home     cluster.Home        // home is where the name was meant to lie when it was last checked.
 	change   coord.ChangeID      // change is the version that the last opening has stored.
 	finished coord.TransactionID // finished is the last transaction that committed here and was fully applied.
 	failure  error               // failure is why the record is out of use: no quorum, or an unapplied commit.
@@ -65,6 +65,7 @@ type pool struct {
 	made        int
 	users       int // users counts the transactions that have a transaction record or wait for one.
 	used        time.Time
+	troubledAt  time.Time // troubledAt is when a record last failed, or a node of the own group was last seen down.
 }
 
 // pools holds a coordinator's reusable transaction records, by tenant.
@@ -74,8 +75,12 @@ type pools struct {
 	pruned   time.Time
 }
 
-// take returns a transaction record of the tenant, and waits if all records are in use.
-func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) (*record, error) {
+// take returns a transaction record of the tenant, and waits if all records are in use. A new record has no name yet.
+// degraded says that a node of the coordinator's group is down.
+//
+// If scatter is set, the record must not prefer that group, or transactions on other groups would depend on it. That
+// lasts for quarantineTime after any trouble, so that a node which comes and goes does not keep renaming the records.
+func (ps *pools) take(ctx context.Context, tenant string, degraded bool) (_ *record, scatter bool, _ error) {
 	p := ps.join(tenant)
 	select {
 	case p.slots <- struct{}{}:
@@ -83,32 +88,20 @@ func (ps *pools) take(ctx context.Context, tenant string, nodeID func() string) 
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
 		p.users-- // This undoes join, because a pool with users is never dropped.
-		return nil, cluster.AbandonError(ctx)
+		return nil, false, cluster.AbandonError(ctx)
 	}
 
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	r := p.next()
-
-	// A record is named after its coordinator, whose former name another process may have taken. Sharing its records
-	// would be safe, but the two would abort each other's transactions. So the former record is left to
-	// ResolveAbandoned.
-	owner := nodeID()
-	isNew := r.pool == nil
-	if isNew || r.owner != owner {
-		name := owner + "/" + strconv.Itoa(r.number)
-		r = &record{
-			pool: p, tenant: strings.Clone(tenant), name: name, key: coord.RecordKey(name),
-			owner: owner, number: r.number,
-		}
-		r.renew()
+	if degraded {
+		p.troubledAt = time.Now()
 	}
-
+	r := p.next()
 	r.failure = nil // A record from the quarantine gets another chance.
-	return r, nil
+	return r, time.Since(p.troubledAt) < quarantineTime, nil
 }
 
-// next removes a record from the pool, or returns a new one that has only a number. The caller holds pools.mu and
+// next removes a record from the pool, or returns a new one without a name. The caller holds pools.mu and
 // one of the pool's slots.
 func (p *pool) next() *record {
 	if last := len(p.ready) - 1; last >= 0 {
@@ -126,7 +119,7 @@ func (p *pool) next() *record {
 		}
 	}
 
-	r := &record{number: p.made}
+	r := &record{pool: p, number: p.made}
 	p.made++
 	return r
 }
@@ -170,6 +163,7 @@ func (ps *pools) put(r *record) {
 	if r.failure != nil {
 		r.failedAt = time.Now()
 		p.quarantined = append(p.quarantined, r)
+		p.troubledAt = r.failedAt
 	} else {
 		p.ready = append(p.ready, r)
 	}
