@@ -26,6 +26,9 @@ type Engine struct {
 	// Follow returns a token if one of a request's keys is contended, and otherwise "". Requests with the same token
 	// are cheapest at one coordinator. Follow never waits.
 	Follow func(tenant string, keys ...string) string
+	// Group returns NAME/VIRTUAL-NODES for the group whose keys are cheapest at this coordinator, or "". It never
+	// waits, and may be nil.
+	Group func() string
 	// StoredSizes asks the storage nodes how much tenants store.
 	StoredSizes func(context.Context, []coord.Tenant) (coord.StoredSizes, error)
 	// ChargeTo registers a function that counts bytes against a tenant's rate limit. The engine reports the values that

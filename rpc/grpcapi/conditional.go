@@ -65,6 +65,7 @@ func (s *service) Transact(
 	sendTrace(ctx, program.Trace)
 	if err == nil {
 		response.TimeMs = s.gate.TimeMs()
+		response.Group, response.PartitionBy = s.routingHints(req.TenantId)
 	}
 	return response, err
 }

@@ -139,7 +139,9 @@ func (s *service) ListKeys(
 	if err != nil {
 		return nil, err
 	}
-	return listResponse(&r, &page, next), nil
+	response := listResponse(&r, &page, next)
+	response.Group, response.PartitionBy = s.routingHints(req.TenantId)
+	return response, nil
 }
 
 // keysOf returns the keys that a request selects.

@@ -212,6 +212,7 @@ func (p *pipeline) send(operations []*pipelined) (err error) {
 	defer panics.Handle(func(fault error) { err = p.service.internalError(fault) })
 	p.responses.fill(operations)
 	p.responses.message.TimeMs = p.service.gate.TimeMs()
+	p.addRoutingHints(operations)
 	for _, o := range operations {
 		// Free the trace's slot before sending, because the client may ask for another trace as soon as it
 		// has the response.

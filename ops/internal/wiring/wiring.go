@@ -14,7 +14,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 	return &entry.Engine{
 		StartWrite: e.KV.StartWrite, Transactions: e.Transactions, Tenants: e.Tenants, Keys: e.Keys,
 		Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, ChargeTo: e.KV.ChargeTo, Now: e.Cluster.Clock.Wall,
-		StampTime: e.StampTime, ClusterVersion: e.ClusterVersion, Follow: e.HotKeys.Follow,
+		StampTime: e.StampTime, ClusterVersion: e.ClusterVersion, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
 		Records:       e.Cluster.Catalog(),
 		ChargeScansTo: e.Cluster.ChargeScansTo,
 	}
