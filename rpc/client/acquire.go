@@ -102,7 +102,9 @@ func (l *Lease) await(ctx context.Context, req *LeaseRequest) (leaseCall, *Error
 		began := time.Now()
 		request.value = req.Value
 		request.since = since
-		request.home = home
+		if req.Wait {
+			request.home = home // The place in the line is at one coordinator.
+		}
 		if l.client.acquisitions.waits.Add(1) <= maxLeaseWaits && req.Wait {
 			request.wait = min(max(l.call.ttl, minLeaseWait), maxLeaseWait)
 			if first && req.OnWait != nil {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/connectivity"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
 // Level is the consistency level: how many replicas must respond.
@@ -37,6 +37,7 @@ type Client struct {
 
 	monitor  monitor
 	affinity affinity
+	router   router
 	clock    clusterClock
 	tokens   *renewer
 
@@ -80,6 +81,10 @@ func newClient(opts Options) *Client {
 	c.monitor.conns = &c.conns
 	c.monitor.suspects = make(chan probe, 1)
 	c.background.Go(func() { c.monitor.run(c.ctx) })
+	c.router.conns = &c.conns
+	c.router.enabled = &c.monitor.enabled
+	c.router.changed = make(stream.Signal, 1)
+	c.background.Go(func() { c.router.run(c.ctx) })
 	return c
 }
 
@@ -287,7 +292,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 		call.full = call.full || len(caches) > 0 // The client's Caches need the version that the write returns.
 	}
 	var doubt *Error // doubt is the error of the first attempt whose outcome is unknown.
-	first := cmp.Or(call.home, c.next.Add(1))
+	first := c.firstChoice(call)
 	for attempt := 1; ; attempt++ {
 		token, err := c.tokens.await(ctx, call)
 		if err == nil {
@@ -325,6 +330,15 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	}
 }
 
+// firstChoice returns the index of the connection that the first attempt of a call prefers.
+func (c *Client) firstChoice(call *call) uint32 {
+	turn := c.next.Add(1)
+	if call.home != 0 {
+		return call.home
+	}
+	return c.router.choose(call, turn)
+}
+
 // attempt tries an operation once. Without contention, it prefers the connection at index first. Each retry prefers
 // the next connection.
 func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries int) *Error {
@@ -351,6 +365,7 @@ func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries 
 	}
 	cn.avoidance.observe(call.probe(), err)
 	c.affinity.remember(call.tenant, keys, call.advice.follow)
+	c.router.observe(call, err)
 	if c.opts.IdempotentWrites && c.clock.observe(call, err) {
 		// The response to any read has the time. The read ends when the client is closed.
 		go c.Read(c.ctx, ReadRequest{Tenant: call.tenant, Key: probeKey, Level: One})
@@ -373,9 +388,7 @@ func (c *Client) pick(ctx context.Context, call *call, first uint32) (*conn, *Er
 	var avoided *conn
 	for i := range n {
 		switch cn := conns[(first+i)%n]; {
-		case cn.down.Load() != nil:
-		case call.unary != nil && cn.cc.GetState() == connectivity.TransientFailure:
-			// Only a stream marks a connection as down, so a client without one would try a dead address in each turn.
+		case cn.downFor(call):
 		case !cn.avoidance.avoided():
 			return cn, nil
 		case avoided == nil:

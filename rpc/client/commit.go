@@ -289,7 +289,7 @@ func (r *commitCall) send(
 	r.request.IdempotencyKey = c.idempotencyKey
 	r.request.StampMs = c.stampMs
 	r.response, err = stub.Transact(ctx, r.request, options...)
-	c.advice = advice{r.response.GetFollow(), err == nil, r.response.GetTimeMs()}
+	c.advice = advice{follow: r.response.GetFollow(), timed: err == nil, timeMs: r.response.GetTimeMs()}
 	return err
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -67,6 +68,9 @@ type conn struct {
 	renews   bool         // renews is set if a refused token may be followed by another.
 	name     string       // name is the HOST:PORT given to Dial if cc leads to one of its several addresses.
 	rpcs     atomic.Int64 // rpcs counts the running RPCs of Client.Conn.
+
+	router *router
+	group  atomic.Pointer[string] // group is what groupText returns, or nil.
 }
 
 // newConn returns a conn that ends with its client.
@@ -76,6 +80,7 @@ func newConn(c *Client, cc *grpc.ClientConn, onEnd func()) *conn {
 		cc:       cc,
 		onEnd:    onEnd,
 		tokens:   c.tokens,
+		router:   &c.router,
 		renews:   c.opts.renewsToken(),
 		stub:     coordinatorpb.NewCoordinatorServiceClient(expectingConn{cc}),
 		size:     int64(c.opts.MaxBytes),
@@ -94,6 +99,15 @@ func newConn(c *Client, cc *grpc.ClientConn, onEnd func()) *conn {
 }
 
 var callOptions = append([]grpc.CallOption{grpc.ForceCodecV2(codec.New())}, sizeLimits...)
+
+// downFor reports whether a call would fail at once, because the coordinator cannot be reached.
+func (cn *conn) downFor(c *call) bool {
+	// Only a stream marks a connection as down, so a client without one would try a dead address in each turn.
+	return cn.down.Load() != nil || (c.unary != nil && cn.cc.GetState() == connectivity.TransientFailure)
+}
+
+// suits reports whether the connection is neither down nor avoided.
+func (cn *conn) suits(c *call) bool { return !cn.downFor(c) && !cn.avoidance.avoided() }
 
 // do sends a call on the stream, and waits for the response or for the end of ctx.
 func (cn *conn) do(ctx context.Context, call *call) *Error {

@@ -69,6 +69,9 @@ type advice struct {
 	follow string // follow is the token of a report of contention, or empty.
 	timed  bool   // timed is set if the response has a field for the time.
 	timeMs int64  // timeMs is the cluster's time, or 0 if the coordinator wants no stamps.
+
+	rule    ring.PartitionRule // rule is the tenant's, if hasRule is set.
+	hasRule bool
 }
 
 // clusterClock estimates the cluster's time, for the stamps that make automatic idempotency keys short-lived.

@@ -163,11 +163,16 @@ func (cn *conn) receive(p *pipeline) error {
 			// Any empty message but the first announces the stream's graceful end.
 			return io.EOF
 		}
+		if len(response.Answers) > 0 {
+			cn.router.noteGroup(cn, response.Group)
+		}
 		calls = cn.takeCalls(response, calls[:0])
 		for i, call := range calls {
 			if call != nil {
-				call.advice = advice{strings.Clone(response.Answers[i].Follow), true, response.TimeMs}
-				call.finish(call.decode(response.Answers[i], &in, known))
+				answer := response.Answers[i]
+				call.advice = advice{follow: strings.Clone(answer.Follow), timed: true, timeMs: response.TimeMs}
+				call.advice.noteRule(answer.PartitionBy)
+				call.finish(call.decode(answer, &in, known))
 			}
 			response.Answers[i].Value = nil
 			response.Answers[i].Transaction = nil

@@ -25,6 +25,7 @@ func (cn *conn) invoke(ctx context.Context, c *call) *Error {
 	var to peer.Peer
 	err := cn.rpc(ctx, c, append(slices.Clone(callOptions), grpc.Peer(&to)))
 	if err == nil {
+		cn.noteHints(c)
 		return nil
 	}
 	if cn.ctx.Err() != nil {
