@@ -137,9 +137,9 @@ func (f *feed) startTail(p *cluster.Peer) *tail {
 }
 
 // read returns the entries of a node's change log after a position, from memory or else from the node. The page may
-// omit keys that the audience does not watch. The page's Next is 0 if the log cannot be read that far yet.
-// If othersSuffice is set, read gives up on a node that does not respond.
-func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSuffice bool) (coord.ChangesPage, error) {
+// omit keys that w does not watch. The page's Next is 0 if the log cannot be read that far yet.
+// If the other logs suffice for w, read gives up on a node that does not respond.
+func (f *feed) read(ctx context.Context, w *watch, id, after uint64) (coord.ChangesPage, error) {
 	f.mu.Lock()
 	t := f.tails[id]
 	if t == nil || t.begin == 0 || after > t.end {
@@ -147,32 +147,40 @@ func (f *feed) read(ctx context.Context, a *audience, id, after uint64, othersSu
 		f.mu.Unlock()
 		return coord.ChangesPage{}, nil
 	}
-	if w := t.windowOf(a, after); w != nil {
+	if recent := t.windowOf(w.audience, after); recent != nil {
 		defer f.mu.Unlock()
-		return coord.ChangesPage{Changes: w.after(after), Next: t.end, Epoch: t.epoch}, nil
+		return coord.ChangesPage{Changes: recent.after(after), Next: t.end, Epoch: t.epoch}, nil
 	}
 	f.mu.Unlock()
+
+	othersSuffice := w.ring.coveredWithout(append([]uint64{id}, w.unread...))
 	enough := func([]*cluster.Peer) bool { return othersSuffice }
 	pages, errs := cluster.AskEnough(ctx, []*cluster.Peer{t.peer}, enough, protocol.RequestStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (coord.ChangesPage, error) {
-			return p.Changes(ctx, f.keyspace, filterOf(a.prefix), after, 0)
+			return p.Changes(ctx, f.keyspace, filterOf(w.audience.prefix), after, 0)
 		})
 	return pages[0], errs[0]
 }
 
-// missing counts the logs in which a watch may have yet to read a change from more than coord.WatchLag ago.
-func (f *feed) missing(w *watch) int {
+// missing returns the logs in which a watch may have yet to read a change from more than coord.WatchLag ago.
+func (f *feed) missing(w *watch) (ids []uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	missing := len(w.peers)
-	for id, l := range w.follower.logs {
-		t := f.tails[id]
-		if t == nil || t.begin == 0 || t.newcomers[w.audience] || time.Since(t.respondedAt) > coord.WatchLag {
-			continue
-		}
-		if own := w.audience.windows[t]; l.at >= own.begin && len(own.after(l.at)) == 0 {
-			missing--
+	for id := range w.peers {
+		if !f.caughtUp(w, id) {
+			ids = append(ids, id)
 		}
 	}
-	return missing
+	return ids
+}
+
+// caughtUp reports whether a watch has read all that a recent response of a node has reported. The caller holds mu.
+func (f *feed) caughtUp(w *watch, id uint64) bool {
+	l := w.follower.logs[id]
+	t := f.tails[id]
+	if l == nil || t == nil || t.begin == 0 || t.newcomers[w.audience] || time.Since(t.respondedAt) > coord.WatchLag {
+		return false
+	}
+	own := w.audience.windows[t]
+	return l.at >= own.begin && len(own.after(l.at)) == 0
 }

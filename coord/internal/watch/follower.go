@@ -83,6 +83,9 @@ type followedRing struct {
 	quorum int                 // quorum is the least number of replicas that store a committed version.
 	// outdated is the newest epoch since which two migrations have ended, or 0.
 	outdated uint64
+	// hasQuorumsWithout reports whether every key keeps its quorums without some disks. It is nil for a partition,
+	// whose nodes all hold the same keys.
+	hasQuorumsWithout func(absent []uint64) bool
 }
 
 // follow switches to the change logs of a ring's nodes. ends contains the current end of each log that is new to f and
@@ -98,7 +101,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	}
 	f.alone = r.quorum == 1
 
-	// A change of zones can replace most replicas of a partition. No log that remains need then have a version from
+	// New zones or groups can replace most replicas of a partition. No log that remains need then have a version from
 	// before the watch has reached the joining nodes, so the watch is never done with the leaving ones.
 	dispensable := !r.bypassesStayers()
 	for id, l := range f.logs {
@@ -117,7 +120,7 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 		}
 	}
 
-	absent := 0
+	var absent []uint64
 	for id, role := range r.disks {
 		if f.logs[id] != nil {
 			continue
@@ -132,13 +135,13 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 			l.done = l.leaving && end.Epoch >= r.epoch
 			f.logs[id] = l
 		case role != diskJoins:
-			absent++
+			absent = append(absent, id)
 		}
 	}
 
 	// If a whole quorum is absent, a committed version could be in none of the logs that the watch reads.
 	f.epoch = r.epoch
-	return !begins || absent < r.quorum
+	return !begins || r.coveredWithout(absent)
 }
 
 // read marks the keys in a page of a node's change log as to be read. wanted reports whether the client watches a key.

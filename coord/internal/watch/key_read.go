@@ -74,7 +74,7 @@ func (f *feed) newest(w *watch, key string, pending pendingKey) (found readResul
 	if f.reading < maxReading {
 		l = f.readOf(key)
 	}
-	begun := l != nil && l.begin(pending.least, pending.reports >= w.quorum || pending.least == coord.Ballot{})
+	begun := l != nil && l.begin(pending.least, pending.reports >= w.ring.quorum || pending.least == coord.Ballot{})
 	if (l == nil || !l.running) && f.reading >= maxReading && !w.queued {
 		w.queued = true
 		f.queue = append(f.queue, w)

@@ -50,6 +50,14 @@ func logsOf(v *cluster.View, t *coord.Tenant, prefix string) (followedRing, map[
 			r.disks[id] = diskStays
 		}
 	}
+
+	if !partitioned {
+		r.hasQuorumsWithout = func(absent []uint64) bool {
+			present := maps.Clone(peers)
+			maps.DeleteFunc(present, func(id uint64, _ *cluster.Peer) bool { return slices.Contains(absent, id) })
+			return v.HasQuorums(t.ReplicationFactor, slices.Collect(maps.Values(present)))
+		}
+	}
 	return r, peers
 }
 
@@ -79,7 +87,13 @@ func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
 	for _, p := range peers {
 		delete(absent, diskKey(p.Node.UUID))
 	}
-	return len(absent) < r.quorum
+	return r.coveredWithout(slices.Collect(maps.Keys(absent)))
+}
+
+// coveredWithout reports whether every committed version is in a change log other than the absent ones. As many logs
+// as a quorum may be absent if their nodes share no keys, such as one node of each group.
+func (r *followedRing) coveredWithout(absent []uint64) bool {
+	return len(absent) < r.quorum || (r.hasQuorumsWithout != nil && r.hasQuorumsWithout(absent))
 }
 
 // bypassesStayers reports whether a version can be committed without any node that stays.

@@ -42,7 +42,7 @@ func TestWindowOutlastsTheTail(t *testing.T) {
 	add("other", 2*maxTail)
 	add("own/1", 1)
 	add("other", 2*maxTail)
-	page, err := f.read(t.Context(), w.audience, 1, 1, false)
+	page, err := f.read(t.Context(), w, 1, 1)
 	if err != nil || len(page.Changes) != 1 || page.Changes[0].Key != "own/1" || page.Next != log.end {
 		t.Errorf("the watch gets %d changes up to position %d of %d: %v", len(page.Changes), page.Next, log.end, err)
 	}

@@ -50,11 +50,11 @@ type watch struct {
 	follower   *follower
 	view       *cluster.View            // view contains the nodes whose change logs are read.
 	peers      map[uint64]*cluster.Peer // peers are those nodes, by diskKey.
-	quorum     int                      // quorum is the least number of replicas that store a committed version.
+	ring       followedRing             // ring says which of those logs the watch can do without.
 	spare      int                      // spare is how many replicas of a key a majority can do without.
 	incomplete bool                     // incomplete is set if the change logs of some nodes could not be reached.
 	checked    time.Time
-	unread     int // unread counts the nodes' change logs whose last read failed.
+	unread     []uint64 // unread has the nodes' change logs whose last read failed.
 
 	listing  bool          // listing is set while the existing keys are being sent.
 	after    *coord.Cursor // The sending of all existing keys continues after this position.
@@ -137,7 +137,7 @@ func (w *watch) run(ctx context.Context) error {
 		switch {
 		case len(w.follower.pending) > 0 || w.listing:
 			soon.Reset(watchRetry)
-		case w.due || w.incomplete || w.unread > 0 || len(w.follower.locked) > 0:
+		case w.due || w.incomplete || len(w.unread) > 0 || len(w.follower.locked) > 0:
 			soon.Reset(watchComplete)
 		default:
 			soon.Stop()
@@ -252,7 +252,7 @@ func (w *watch) follow(ctx context.Context) error {
 			w.follower.settle(w.keyspace)
 		}
 
-		w.quorum = ring.quorum
+		w.ring = ring
 		w.spare = tenant.ReplicationFactor - coord.Majority(tenant.ReplicationFactor)
 		w.view = v
 		w.peers = peers
@@ -265,15 +265,15 @@ func (w *watch) follow(ctx context.Context) error {
 
 // read passes new entries of the nodes' change logs to follower.read, until maxPending keys wait to be read.
 func (w *watch) read(ctx context.Context) error {
-	w.unread = 0
+	w.unread = nil
 	for id, l := range w.follower.logs {
 		for len(w.follower.pending) < maxPending {
-			page, err := w.feed.read(ctx, w.audience, id, l.at, w.unread+1 < w.quorum)
+			page, err := w.feed.read(ctx, w, id, l.at)
 			if errors.Is(err, coord.ErrChangesForgotten) {
 				return err
 			}
 			if err != nil {
-				w.unread++
+				w.unread = append(w.unread, id)
 			}
 			if err != nil || page.Next == 0 {
 				break // The node is unreachable, or its change log has no new entries.
@@ -385,11 +385,11 @@ func (w *watch) update() error {
 // That is the case if every quorum includes a node whose log has no more such changes, and no newer ring exists.
 func (w *watch) current() bool {
 	missing := w.feed.missing(w)
-	if missing >= w.quorum {
+	if !w.ring.coveredWithout(missing) {
 		return false
 	}
 	// Half of a partition's replicas meet every quorum, but a whole migration can pass without them.
-	return missing <= w.spare || hearsHalf(w.view.Members)
+	return len(missing) <= w.spare || hearsHalf(w.view.Members)
 }
 
 // hearsHalf reports whether half of the members have responded within coord.WatchLag. One of them would have told this

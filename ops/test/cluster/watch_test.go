@@ -17,9 +17,15 @@ var errEnough = errors.New("the test has seen enough")
 
 // watchUntil watches from a token until enough returns true, and returns the last token.
 func watchUntil(c *cluster.Cluster, token []byte, what string, enough func(coord.WatchUpdate) bool) []byte {
+	return watchPrefixUntil(c, "", token, what, enough)
+}
+
+func watchPrefixUntil(
+	c *cluster.Cluster, prefix string, token []byte, what string, enough func(coord.WatchUpdate) bool,
+) []byte {
 	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	defer cancel()
-	err := c.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Token: token},
+	err := c.Engine().Watches.Watch(ctx, coord.WatchRequest{Tenant: cluster.Tenant, Prefix: prefix, Token: token},
 		func(u coord.WatchUpdate) error {
 			token = u.Token
 			if enough(u) {
@@ -33,9 +39,9 @@ func watchUntil(c *cluster.Cluster, token []byte, what string, enough func(coord
 	return token
 }
 
-func currentToken(c *cluster.Cluster) []byte {
-	return watchUntil(c, nil, "it has a token", func(u coord.WatchUpdate) bool { return u.Token != nil })
-}
+func hasToken(u coord.WatchUpdate) bool { return u.Token != nil }
+
+func currentToken(c *cluster.Cluster) []byte { return watchUntil(c, nil, "it has a token", hasToken) }
 
 var watchSeesUpdates = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	token := currentToken(c)
