@@ -139,6 +139,46 @@ func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
 	})
 }
 
+func TestBackup_JobContinuesAcrossARegrouping(t *testing.T) {
+	atJobSite(t, cluster.Config{Nodes: 4, BeforeUpgrade: true}, func(s *jobSite) {
+		s.FinishUpgrade()
+		ctx, stop := context.WithCancel(s.Context())
+		defer stop()
+		log := make(lines, 100)
+		ended := make(chan error, 1)
+		time.Sleep(5 * time.Second) // The coordinator connects to all nodes.
+		go func() { ended <- s.job(ctx, log) }()
+		s.expectBackup(log, "full")
+
+		var keys []string
+		var times []string
+		backUp := func(level string) {
+			value := fmt.Sprint(len(times))
+			keys = s.Fill("k", 20, value)
+			s.expectBackup(log, level)
+			time.Sleep(2 * time.Second)
+			times = append(times, time.Now().Format(time.RFC3339))
+		}
+		backUp("minute")
+		regrouping, err := s.Engine().Members.ApplyZones(ctx)
+		s.Must(err)
+		s.Await(regrouping)
+		backUp("full")
+		backUp("minute")
+		stop()
+		s.Must(<-ended)
+
+		for i, at := range times {
+			into := fmt.Sprint("copy-", i)
+			restore := []string{"restore", s.place, "-at", at, "-tenant", cluster.Tenant, "-into", into}
+			s.Must(s.command(s.Context(), make(lines, 100), restore...))
+			for _, key := range keys {
+				s.expectValue(into, key, fmt.Sprint(i))
+			}
+		}
+	})
+}
+
 func TestBackup_SingleBackupsCancelTheIntervalOnlyAfterADay(t *testing.T) {
 	atJobSite(t, cluster.Config{}, func(s *jobSite) {
 		e := s.Engine()
