@@ -57,8 +57,7 @@ func checkStored(t *testing.T, c *client.Client, reverse bool) {
 	t.Logf("listed %d keys with reverse %t in %v", n, reverse, time.Since(began).Round(time.Millisecond))
 }
 
-// checkBackup restores a backup that was made during transfers into a new cluster. That cluster must have
-// all stored keys, and no part of a transfer without the other.
+// checkBackup restores a backup that was made during transfers into a new cluster.
 func checkBackup(t *testing.T, l *harness.Load, through *harness.Member) {
 	file := filepath.Join(t.TempDir(), "backup")
 	before := l.Done.Load()
@@ -68,6 +67,11 @@ func checkBackup(t *testing.T, l *harness.Load, through *harness.Member) {
 
 	dev := harness.StartDev(t, "-data", t.TempDir())
 	t.Log(dev.Run("restore", file))
+	checkRestored(t, dev)
+}
+
+// checkRestored expects all stored keys, and no part of a transfer without the other.
+func checkRestored(t *testing.T, dev *harness.Process) {
 	checkStored(t, dev.Client(client.Options{}), false)
 	if total := dev.Total(); total != 0 {
 		t.Errorf("the accounts of the backup have the sum %d, want 0", total)
