@@ -129,7 +129,7 @@ type Status struct {
 	Nodes       []NodeState
 	Migration   *MigrationState // Migration is the topology change in progress, or nil.
 	Losses      []Loss          // Losses are the recent replacements of disks by which tenants have lost keys.
-	// RegroupingHelps is set if the members have no groups, or could form better ones.
+	// RegroupingHelps is set if the members have no groups, or could form better ones, and all migrations have ended.
 	RegroupingHelps bool
 	// MetadataLost is set while the storage nodes hold a cluster that the metadata store does not know.
 	MetadataLost bool

@@ -45,6 +45,8 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 	if m, ok := c.Members.RunningMigration(); ok {
 		migration = &m
 	}
+	// A migration that has not ended may be the regrouping itself, or may fill the groups.
+	settled := v.Migration == nil && len(topology.Pending(&v.Topology)) == 0
 	return coord.Status{
 		Migration:    migration,
 		Losses:       c.Members.Losses(),
@@ -59,7 +61,7 @@ func (c *Coordinator) Status(context.Context) coord.Status {
 		Maintenance:  maintenance,
 		Catalog:      c.Cluster.Catalog().Stats(),
 		Idempotency:  v.Topology.Idempotency, IdempotencyRejection: c.Idempotency.Rejection(),
-		RegroupingHelps: topology.RegroupingHelps(&v.Topology),
+		RegroupingHelps: settled && topology.RegroupingHelps(&v.Topology),
 		TargetVersion:   target,
 		ClockCorrection: c.Cluster.Clock.Correction(),
 		LastBackup:      c.Backups.Last(),

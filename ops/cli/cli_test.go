@@ -783,11 +783,11 @@ func TestAdministration(t *testing.T) {
 				"storage-1  10.0.0.1:7000  active  150     12    3.2%\n"},
 		{
 			"node zones -apply", &pb.ApplyZonesResponse{MigrationId: "m1"}, ``,
-			"spreading replicas over the recorded zones; migration m1\n",
+			"moving replicas to the zones and groups that -plan shows; migration m1\n",
 		},
 		{
 			"node zones -apply", &pb.ApplyZonesResponse{}, ``,
-			"nothing to do: placement already uses the zones that the storage nodes report; " +
+			"nothing to do: no node would change its zone or its group; " +
 				"see coordinator node list\n",
 		},
 		{
@@ -809,6 +809,27 @@ func TestAdministration(t *testing.T) {
 			}, ``,
 			"NODE  ADDRESS  STATUS  VNODES  KEYS  DISK  ZONE\ns     h:1      active  0       -     -     a\n\n" +
 				"Some nodes have a zone that is not used yet: coordinator node zones -plan\n",
+		},
+		{
+			"node list",
+			&pb.ListStorageNodesResponse{
+				Nodes: []*pb.StorageNodeInfo{
+					{NodeId: "s", Host: "h", Port: 1, Status: "active", Group: "group-1"},
+					{NodeId: "t", Host: "h", Port: 2, Status: "inactive"},
+				},
+			}, ``,
+			"NODE  ADDRESS  STATUS   VNODES  KEYS  DISK  GROUP\n" +
+				"s     h:1      active   0       -     -     group-1\n" +
+				"t     h:2      joining  0       -     -     -\n",
+		},
+		{
+			"node zones -plan",
+			&pb.PlanNodeChangeResponse{Nodes: []*pb.PlannedNode{{NodeId: "s", GroupAfter: "group-1"}}}, `zones:true`,
+			"0 ranges would move; 0 keys (0 bytes) would be copied\n\n" +
+				"This also regroups the nodes: 1 of 1 would get a new group.\n\n" +
+				"NODE  KEYS BEFORE  AFTER  SHARE BEFORE  AFTER  GROUP BEFORE  AFTER\n" +
+				"s     0            0      0.0%          0.0%   -             group-1\n\n" +
+				"NODE  DISK BEFORE  AT PEAK  AFTER  FREE AFTER\ns     -            -        -      -\n",
 		},
 		{"migration status m1", migration, `migration_id:"m1"`,
 			"migration  m1\ntype       node_addition\nof         storage-4\nstatus     in_progress\n" +

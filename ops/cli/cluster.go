@@ -85,6 +85,13 @@ func (g *clusterCommands) formatStatus(
 		rows = append(rows, row)
 		notes = append(notes, backlogNotes(n)...)
 	}
+	if hasGroups(nodes) { // The group replaces the column VNODES, because the table must fit the screen.
+		column := slices.Index(rows[0], "VNODES")
+		rows[0][column] = "GROUP"
+		for i, n := range nodes {
+			rows[i+1][column] = cmp.Or(n.GetGroup(), "-")
+		}
+	}
 	notes = slices.Concat(notes, g.transitionNotes(ctx, nodes), zoneNotes(nodes))
 	if at := a.GetLastBackupAt(); at > 0 {
 		notes = append(notes, fmt.Sprintf("The last backup of all tenants began %s ago, at %s.",
@@ -237,7 +244,8 @@ func (g *clusterCommands) listMigrations(ctx context.Context, _ *cli.Command) er
 
 // changes maps each type of migration to a short name for display.
 var changes = map[string]string{
-	"node_addition": "add", "node_deletion": "remove", "replication_change": "replicas", "zone_change": "zones",
+	"node_addition": "add", "node_deletion": "remove", "replication_change": "replicas",
+	"zone_change": "zones/groups",
 }
 
 func (g *clusterCommands) cancelMigration(ctx context.Context, cmd *cli.Command) error {

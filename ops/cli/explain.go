@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -57,7 +58,7 @@ func (g *keyCommands) formatExplanation(a *pb.ExplainResponse) string {
 	if zones {
 		rows[0][3] = "ZONE" // The zone replaces the column PLACE, because the table must fit the screen.
 	}
-	var notes []string
+	notes := groupNotes(a.GetReplicas())
 	for i, r := range a.GetReplicas() {
 		rows = append(rows, []string{
 			fmt.Sprint(i + 1), r.GetNodeId(), shortAddress(r.GetAddress()), fmt.Sprint(r.GetPlace()), r.GetStanding(),
@@ -96,6 +97,19 @@ func (g *keyCommands) formatExplanation(a *pb.ExplainResponse) string {
 		notes = append(notes, describeLock(lock))
 	}
 	return text + paragraphs(notes...) + paragraphs(readPlan(a), writePlan(a))
+}
+
+// groupNotes names the replicas in each group. A further column would not fit the screen.
+func groupNotes(replicas []*pb.ExplainedReplica) (notes []string) {
+	members := map[string][]string{}
+	for _, r := range replicas {
+		members[r.GetGroup()] = append(members[r.GetGroup()], r.GetNodeId())
+	}
+	delete(members, "")
+	for _, group := range slices.Sorted(maps.Keys(members)) {
+		notes = append(notes, fmt.Sprintf("In %s: %s.", group, human.Enumerate("and", members[group]...)))
+	}
+	return notes
 }
 
 func describeLock(l *pb.ExplainedLock) string {

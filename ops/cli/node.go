@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -127,7 +128,7 @@ func (g *nodeCommands) removeCommand() *cli.Command {
 	}
 }
 
-// showPlan prints which data would move if a storage node were added or removed, or if the nodes' zones were applied.
+// showPlan prints which data would move if a storage node were added or removed, or by "node zones -apply".
 func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeRequest) error {
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.PlanNodeChange, req)
 	if err != nil {
@@ -135,6 +136,9 @@ func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeReque
 	}
 	text := fmt.Sprintf("%d ranges would move; %d keys (%s) would be copied\n\n",
 		a.GetRanges(), a.GetKeys(), human.Size(a.GetBytes()))
+	if req.GetZones() {
+		text += strings.TrimPrefix(paragraphs(regroupingNote(a)), "\n") + "\n"
+	}
 	moves := [][]string{{"FROM", "TO", "RANGES", "KEYS", "BYTES"}}
 	for _, m := range a.GetMoves() {
 		moves = append(moves, []string{m.GetFromNodeId(), m.GetToNodeId(), strconv.FormatInt(m.GetRanges(), 10),
@@ -148,6 +152,10 @@ func (g *nodeCommands) showPlan(ctx context.Context, req *pb.PlanNodeChangeReque
 		nodes = append(nodes, []string{n.GetNodeId(), strconv.FormatInt(n.GetKeysBefore(), 10),
 			strconv.FormatInt(n.GetKeysAfter(), 10),
 			percent(float32(100 * n.GetShareBefore())), percent(float32(100 * n.GetShareAfter()))})
+	}
+	if plansGroups(a) {
+		addColumn(nodes, "GROUP BEFORE", a.GetNodes(), (*pb.PlannedNode).GetGroupBefore)
+		addColumn(nodes, "AFTER", a.GetNodes(), (*pb.PlannedNode).GetGroupAfter)
 	}
 	return g.out.message(a, text+g.out.table(nodes)+g.consequences(a))
 }
@@ -184,20 +192,32 @@ func (g *nodeCommands) list(ctx context.Context, _ *cli.Command) error {
 	if err != nil {
 		return err
 	}
+	nodes := a.GetNodes()
 	rows := [][]string{nodeHeader()}
 	zones := false
-	for _, n := range a.GetNodes() {
+	for _, n := range nodes {
 		rows = append(rows, nodeRow(n))
 		zones = zones || n.GetZone() != "" || n.GetPlacedZone() != ""
 	}
-	if !zones {
-		return g.out.message(a, g.out.table(rows))
+	if zones {
+		addColumn(rows, "ZONE", nodes, (*pb.StorageNodeInfo).GetZone)
 	}
-	rows[0] = append(rows[0], "ZONE")
-	for i, n := range a.GetNodes() {
-		rows[i+1] = append(rows[i+1], cmp.Or(n.GetZone(), "-"))
+	if hasGroups(nodes) {
+		addColumn(rows, "GROUP", nodes, (*pb.StorageNodeInfo).GetGroup)
 	}
-	return g.out.message(a, g.out.table(rows)+paragraphs(zoneNotes(a.GetNodes())...))
+	return g.out.message(a, g.out.table(rows)+paragraphs(zoneNotes(nodes)...))
+}
+
+// addColumn extends a table that has a header and a row for each item. An empty cell becomes a dash.
+func addColumn[T any](rows [][]string, header string, items []T, cell func(T) string) {
+	rows[0] = append(rows[0], header)
+	for i, item := range items {
+		rows[i+1] = append(rows[i+1], cmp.Or(cell(item), "-"))
+	}
+}
+
+func hasGroups(nodes []*pb.StorageNodeInfo) bool {
+	return slices.ContainsFunc(nodes, func(n *pb.StorageNodeInfo) bool { return n.GetGroup() != "" })
 }
 
 func nodeHeader() []string { return []string{"NODE", "ADDRESS", "STATUS", "VNODES", "KEYS", "DISK"} }
@@ -223,12 +243,16 @@ func percent(p float32) string { return strconv.FormatFloat(float64(p), 'f', 1, 
 
 func (g *nodeCommands) zonesCommand() *cli.Command {
 	return &cli.Command{
-		Name: "zones", Usage: "Spread replicas over the zones of the storage nodes",
+		Name: "zones", Usage: "Regroup the storage nodes, and spread replicas over their zones",
 		UsageText: "coordinator node zones -plan | -apply",
 		Description: `Storage nodes record their zone when they join (coordinator storage -zone).
-Existing data stays where it is until the zones are applied.`,
+Existing data stays where it is until the zones are applied.
+
+The same migration regroups the nodes, also in a cluster without zones: three
+nodes then hold the same keys. That can copy most of the data, so run -plan
+first. Groups need cluster version 5 (coordinator upgrade finish).`,
 		Flags: g.conn.flags("", planFlag(&g.plan),
-			boolFlag(&g.apply, "apply", "apply all recorded zones in one migration")),
+			boolFlag(&g.apply, "apply", "apply all recorded zones and regroup, in one migration")),
 		Action: func(ctx context.Context, _ *cli.Command) error {
 			switch {
 			case g.plan == g.apply:
@@ -242,10 +266,10 @@ Existing data stays where it is until the zones are applied.`,
 			}
 			if a.GetMigrationId() == "" {
 				return g.out.message(a,
-					"nothing to do: placement already uses the zones that the storage nodes report; "+
+					"nothing to do: no node would change its zone or its group; "+
 						"see coordinator node list\n")
 			}
-			return g.out.messagef(a, "spreading replicas over the recorded zones%s\n",
+			return g.out.messagef(a, "moving replicas to the zones and groups that -plan shows%s\n",
 				migrationNote(a.GetMigrationId()))
 		},
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/pairdb/coordinator/ops/internal/human"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -36,6 +37,29 @@ func (g *nodeCommands) consequences(plan *pb.PlanNodeChangeResponse) string {
 		notes = append(notes, "This change would be refused, because "+refusal)
 	}
 	return text + paragraphs(notes...)
+}
+
+// plansGroups reports whether the cluster has groups after a planned change.
+func plansGroups(plan *pb.PlanNodeChangeResponse) bool {
+	return slices.ContainsFunc(plan.GetNodes(), func(n *pb.PlannedNode) bool { return n.GetGroupAfter() != "" })
+}
+
+// regroupingNote says what "node zones -apply" would do to the groups.
+func regroupingNote(plan *pb.PlanNodeChangeResponse) string {
+	if !plansGroups(plan) {
+		return "The nodes can form groups only after: coordinator upgrade finish. " +
+			"If you apply zones before that, a later regrouping copies the data again."
+	}
+	changed := 0
+	for _, n := range plan.GetNodes() {
+		if n.GetGroupBefore() != n.GetGroupAfter() {
+			changed++
+		}
+	}
+	if changed == 0 {
+		return "All nodes keep their groups."
+	}
+	return fmt.Sprintf("This also regroups the nodes: %d of %d would get a new group.", changed, len(plan.GetNodes()))
 }
 
 func plannedDiskRow(n *pb.PlannedNode) []string {

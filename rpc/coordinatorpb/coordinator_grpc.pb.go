@@ -189,10 +189,10 @@ type CoordinatorServiceClient interface {
 	// CancelMigration cancels a topology change.
 	CancelMigration(ctx context.Context, in *CancelMigrationRequest, opts ...grpc.CallOption) (*CancelMigrationResponse, error)
 	// ApplyZones spreads the replicas of all keys over the recorded zones of the storage
-	// nodes.
+	// nodes, if there are any. From cluster version 5 on, it also regroups the nodes.
 	ApplyZones(ctx context.Context, in *ApplyZonesRequest, opts ...grpc.CallOption) (*ApplyZonesResponse, error)
-	// PlanNodeChange returns what adding or removing a storage node, or applying the
-	// recorded zones, would move. It changes nothing.
+	// PlanNodeChange returns what adding or removing a storage node, or ApplyZones,
+	// would move. It changes nothing.
 	PlanNodeChange(ctx context.Context, in *PlanNodeChangeRequest, opts ...grpc.CallOption) (*PlanNodeChangeResponse, error)
 	// RepairReplicas compares the replicas of keys and repairs those that differ. It
 	// reports its progress from time to time. The last message is the result.
@@ -922,10 +922,10 @@ type CoordinatorServiceServer interface {
 	// CancelMigration cancels a topology change.
 	CancelMigration(context.Context, *CancelMigrationRequest) (*CancelMigrationResponse, error)
 	// ApplyZones spreads the replicas of all keys over the recorded zones of the storage
-	// nodes.
+	// nodes, if there are any. From cluster version 5 on, it also regroups the nodes.
 	ApplyZones(context.Context, *ApplyZonesRequest) (*ApplyZonesResponse, error)
-	// PlanNodeChange returns what adding or removing a storage node, or applying the
-	// recorded zones, would move. It changes nothing.
+	// PlanNodeChange returns what adding or removing a storage node, or ApplyZones,
+	// would move. It changes nothing.
 	PlanNodeChange(context.Context, *PlanNodeChangeRequest) (*PlanNodeChangeResponse, error)
 	// RepairReplicas compares the replicas of keys and repairs those that differ. It
 	// reports its progress from time to time. The last message is the result.

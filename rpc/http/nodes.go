@@ -56,6 +56,7 @@ type node struct {
 	KeysCount        int64   `json:"keys_count"`
 	DiskUsagePercent float64 `json:"disk_usage_percent"`
 	Zone             string  `json:"zone,omitempty"`
+	Group            string  `json:"group" doc:"the nodes of a group hold the same keys; empty without groups"`
 }
 
 type nodesOutput struct {
@@ -115,7 +116,7 @@ func (s *service) nodes(api huma.API) {
 			for i, n := range nodes {
 				out.Body.Nodes[i] = node{
 					n.ID, n.Host, n.Port, string(n.Status), n.VirtualNodes, n.Keys,
-					100 * n.DiskUsedFraction, n.Zone,
+					100 * n.DiskUsedFraction, n.Zone, n.Group,
 				}
 			}
 			return err

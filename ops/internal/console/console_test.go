@@ -512,45 +512,30 @@ func TestBeforeThereIsAnEngine(t *testing.T) {
 
 // The owner of the arc that contains a token is the first replica of its keys.
 func TestRingPictureAgreesWithTheRing(t *testing.T) {
-	status := threeNodes().status
-	shown := draw(status)
-	topology := coord.Topology{
-		Epoch: 3,
-		Nodes: []coord.StorageNode{
-			status.Nodes[0].StorageNode, status.Nodes[1].StorageNode, status.Nodes[2].StorageNode,
-		},
-	}
-	r, err := topology.Ring()
-	if err != nil {
-		t.Fatal(err)
-	}
-	owner := func(place float64) string {
-		for i, end := range shown.Ends {
-			if place <= end {
-				return shown.Nodes[shown.Owner[i]]
+	// Each token has one owner without groups, and three in a full group.
+	for group, owners := range map[string]int{"": 1, "group-1": 3} {
+		status := threeNodes().status
+		var nodes []ring.Node
+		for i := range status.Nodes {
+			status.Nodes[i].Group = group
+			nodes = append(nodes, status.Nodes[i].OnRing())
+		}
+		r, err := ring.New(nodes)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		shown := draw(status)
+		for i := range 3000 {
+			token := ring.Partitioner{Tenant: "t"}.Token(fmt.Sprint(i))
+			arc, _ := slices.BinarySearch(shown.Ends, fraction(token))
+			drawn := shown.Owners[arc%len(shown.Ends)]
+			for _, replica := range r.Replicas(nil, token, owners) {
+				if len(drawn) != owners || !slices.Contains(drawn, int(replica)) {
+					t.Fatalf("token %x is drawn on the nodes %v, and lives on node %d", uint64(token), drawn, replica)
+				}
 			}
 		}
-		return shown.Nodes[shown.Owner[0]]
-	}
-	count := map[string]int{}
-	const keys = 3000
-	for i := range keys {
-		token := ring.Partitioner{Tenant: "t"}.Token(fmt.Sprint(i))
-		want := r.Nodes()[r.Replicas(nil, token, 1)[0]].ID
-		if got := owner(fraction(token)); got != want {
-			t.Fatalf("token %x is drawn on %s, and lives on %s", uint64(token), got, want)
-		}
-		count[want]++
-	}
-	sum := 0.0
-	for i, share := range shown.Share {
-		sum += share
-		if got := float64(count[shown.Nodes[i]]) / keys; math.Abs(got-share) > 0.04 {
-			t.Errorf("%s has a share of %.3f, and %.3f of the keys", shown.Nodes[i], share, got)
-		}
-	}
-	if math.Abs(sum-1) > 1e-9 {
-		t.Errorf("shares come to %v", sum)
 	}
 }
 

@@ -59,7 +59,7 @@ type shownStore struct {
 
 type shownNode struct {
 	ID      string `json:"id"`
-	Address string `json:"address"`          // Address includes the node's zone, if any.
+	Address string `json:"address"`          // Address includes the node's zone and group, if any.
 	State   string `json:"state"`            // State is "up", "down", "joining" or "leaving".
 	Reason  string `json:"reason,omitempty"` // Reason says why the node is down.
 	// ClockSeconds is how far the node's wall clock is ahead of this coordinator's.
@@ -278,6 +278,9 @@ func (s span) node(n *coord.NodeState) shownNode {
 	}
 	if n.Zone != "" {
 		shown.Address += ", zone " + n.Zone
+	}
+	if n.Group != "" {
+		shown.Address += ", " + n.Group
 	}
 	switch {
 	case n.Unavailable != nil:

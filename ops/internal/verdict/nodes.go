@@ -217,9 +217,22 @@ func Describe(m *coord.Migration) string {
 		}
 		return "the disk of " + m.Node + " is rebuilt"
 	case coord.MigrationZones:
-		return "replicas are spread over the zones"
+		return describePlacement(m)
 	}
 	return fmt.Sprintf("tenant %s gets %d replicas instead of %d", m.Tenant, m.To, m.From)
+}
+
+// describePlacement returns what a MigrationZones does. Its zones and groups are known only once it has begun.
+func describePlacement(m *coord.Migration) string {
+	switch zones, groups := len(m.Zones) > 0, len(m.Groups) > 0; {
+	case zones && groups:
+		return "replicas are spread over the zones, and the nodes are regrouped"
+	case zones:
+		return "replicas are spread over the zones"
+	case groups:
+		return "the nodes are regrouped"
+	}
+	return "zones are applied, or the nodes are regrouped"
 }
 
 // judgeClocks reports clocks of this coordinator or of storage nodes that are off, but do not make requests fail.

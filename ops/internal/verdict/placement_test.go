@@ -51,6 +51,19 @@ func TestZonesThatMustNotFail(t *testing.T) {
 	}
 }
 
+func TestRegroupingIsOnlyAdvice(t *testing.T) {
+	helps := func(f *Facts) { f.Status.RegroupingHelps = true }
+	expectVerdict(t, cluster(3, helps), OK, "All is well", "cheapest before", "node zones -plan")
+	expectVerdict(t, cluster(6, helps), OK, "All is well", "fewer pairs", "node zones -plan")
+
+	f := cluster(6, stop(1, 2))
+	helps(&f)
+	f.Outages = []coord.Outage{{Factor: 3, Reads: 0.2, Writes: 0.2}}
+	if v := fmt.Sprint(Judge(f)); strings.Contains(v, "Regrouping") {
+		t.Errorf("the advice distracts from an outage: %s", v)
+	}
+}
+
 func TestOutagesOfListingsAndPartitions(t *testing.T) {
 	f := cluster(12, stop(1, 2))
 	f.Outages = []coord.Outage{{Factor: 3, Listings: true}}

@@ -34,6 +34,7 @@ const (
 	AddOrStop
 	AddZone
 	ApplyZones
+	Regroup
 	CheckDirectory
 	AcceptOlder
 	FindOldDisk
@@ -93,7 +94,10 @@ func (r Remedy) Template() string {
 			"Otherwise add it: `coordinator node add %s %s`",
 		AddZone: "Give every node a zone, and use as many zones as a tenant has replicas. " +
 			"Start a node in a further zone, and add it: `coordinator node add -zone ZONE ID HOST:PORT`",
-		ApplyZones:     "Once every node has its zone, spread the replicas: `coordinator node zones -apply`",
+		ApplyZones: "Once every node has its zone, spread the replicas: `coordinator node zones -apply` " +
+			"That can also regroup the nodes, so first see what it would copy: `coordinator node zones -plan`",
+		Regroup: "See what it would copy, and whether the disks have room: `coordinator node zones -plan` " +
+			"To regroup: `coordinator node zones -apply`",
 		CheckDirectory: "Check its address and its data directory: %s",
 		AcceptOlder: "It is rebuilt by itself if enough other nodes are up. If the whole cluster was " +
 			"restored from copies: `coordinator node accept-older %s`",

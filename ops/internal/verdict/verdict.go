@@ -150,6 +150,7 @@ func Judge(f Facts) Verdict {
 			human.Count(int64(f.Failed), "request"), failureWindow.Seconds()),
 			"Other requests work.", ReadLog)
 	}
+	j.judgeGroups()
 	if !slices.ContainsFunc(j.findings, func(f Finding) bool { return f.Severity != OK }) {
 		n := len(f.Status.Nodes)
 		means := fmt.Sprintf("%s %s up. All keys can be read and written.",

@@ -87,7 +87,7 @@ func (j *judgement) judgeZones() {
 	for _, risk := range j.ZoneRisks {
 		who := "Zone " + risk.Zone
 		if risk.Zone == "" {
-			who = "The group of nodes without a zone"
+			who = "The set of nodes without a zone"
 		}
 		part := "a majority"
 		if risk.Factor%2 == 0 {

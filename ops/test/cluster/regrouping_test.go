@@ -122,7 +122,8 @@ func TestWatch_NeedsOnlyAMajorityOfEachGroup(t *testing.T) {
 
 // Some of the partitions keep most of their replicas, and some keep none.
 func TestWatch_ResumesAfterARegrouping(t *testing.T) {
-	config := withoutGroups(7, 3)
+	config := withoutGroups(9, 3)
+	config.VirtualNodes = 16
 	config.PartitionBy = ring.ByTag
 	scenario{config, func(c *cluster.Cluster) {
 		c.FinishUpgrade()

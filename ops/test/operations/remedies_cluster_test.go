@@ -80,6 +80,24 @@ var clusterStories = []story[*site]{
 		s.reads(degraded, "Zone a holds a majority")
 		s.obeys("node zones")
 	}},
+	{verdict.Regroup, "a node that was replaced under a new id has left two small groups", func(s *site) {
+		s.Await(s.Add(s.NewNode()))
+		s.Await(s.Remove(s.n1, coord.Removal{}))
+		s.reads(verdict.OK, "Regrouping")
+		plan := s.runs(s.copies("node zones -plan")...)
+		if !strings.Contains(plan, "This also regroups the nodes: 1 of 3") {
+			s.Fatalf("the plan hides the regrouping:\n%s", plan)
+		}
+
+		s.Node("n4").Crash() // The migration must not end before the status has been read.
+		s.obeys("node zones -apply")
+		if status := s.runs("status"); strings.Contains(status, "Regrouping") {
+			s.Fatalf("the advice outlasts its command:\n%s", status)
+		}
+		s.Node("n4").Start()
+		s.Until("one group is left", func() bool { return strings.Count(s.runs("node", "list"), "group-1") == 3 })
+		s.awaits(func(v verdict.Verdict) bool { return len(v.Findings) == 1 })
+	}},
 	{verdict.CheckDirectory, "the disk of another cluster is taken out", func(s *site) {
 		other := cluster.New(s.t, cluster.Config{Nodes: 4})
 		other.AddCoordinator(nil)

@@ -64,7 +64,7 @@ type Members interface {
 	AcceptOlder(ctx context.Context, ids []string) ([]string, error)
 	// AcceptLostDisks lets the refill of a node's lost disk proceed from the remaining replicas, which may lack writes.
 	AcceptLostDisks(ctx context.Context, id string) (coord.Migration, error)
-	// ApplyZones starts to move replicas, so that they are spread over the availability zones set for the nodes.
+	// ApplyZones starts to spread the replicas over the zones that are set for the nodes, and to regroup the nodes.
 	ApplyZones(context.Context) (coord.Migration, error)
 	// Plan is a dry run: it returns which data a change of the storage nodes or zones would move.
 	Plan(context.Context, coord.PlanRequest) (coord.Plan, error)

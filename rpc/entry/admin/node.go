@@ -214,7 +214,7 @@ func (s *Service) RecoverMetadata(
 	}, nil
 }
 
-// ApplyZones starts to spread the replicas over the nodes' zones.
+// ApplyZones starts to spread the replicas over the nodes' zones, and to regroup the nodes.
 func (s *Service) ApplyZones(ctx context.Context, _ *pb.ApplyZonesRequest) (*pb.ApplyZonesResponse, error) {
 	migration, err := s.Engine().Members.ApplyZones(ctx)
 	return &pb.ApplyZonesResponse{MigrationId: migration.ID}, err
@@ -273,6 +273,7 @@ func (s *Service) PlanNodeChange(
 		resp.Nodes = append(resp.Nodes, &pb.PlannedNode{
 			NodeId: n.ID, KeysBefore: n.KeysBefore, KeysAfter: n.KeysAfter,
 			ShareBefore: n.ShareBefore, ShareAfter: n.ShareAfter,
+			GroupBefore: n.GroupBefore, GroupAfter: n.GroupAfter,
 			DiskBytes: n.Disk.Used + n.Disk.Free, DiskUsedBefore: n.Disk.Used,
 			DiskUsedAtPeak: n.UsedAtPeak, DiskUsedAfter: n.UsedAfter,
 		})

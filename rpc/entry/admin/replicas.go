@@ -46,7 +46,8 @@ func (s *Service) Explain(ctx context.Context, req *pb.ExplainRequest) (*pb.Expl
 			NodeId: r.Node.ID, Address: r.Node.Address(), Place: int32(r.Place), Standing: r.Standing.String(),
 			LatencyUs: r.Latency.Microseconds(), P95Us: r.P95.Microseconds(), Outstanding: int32(r.Outstanding),
 			Hints: r.Backlog.Hints, DirtyRanges: int32(r.Backlog.DirtyRanges),
-			Zone: r.Node.Zone, ServesReads: r.ServesReads, UnavailableReason: errorText(r.Unavailable),
+			Zone: r.Node.Zone, Group: r.Node.Group,
+			ServesReads: r.ServesReads, UnavailableReason: errorText(r.Unavailable),
 		})
 	}
 	for _, l := range e.Levels {

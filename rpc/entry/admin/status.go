@@ -128,6 +128,7 @@ func nodeMessage(n coord.NodeState) *pb.StorageNodeInfo {
 		DiskUsagePercent: float32(n.DiskUsedFraction * 100),
 		Zone:             n.Zone,
 		PlacedZone:       n.PlacedZone,
+		Group:            n.Group,
 	}
 }
 

@@ -15,23 +15,30 @@ const at = (radius, part) => {
 };
 
 const arc = (inner, outer, from, to) => {
-  const large = to - from > 0.5 ? 1 : 0;
+  if (to - from > 0.5) { // SVG draws nothing for an arc that ends where it begins.
+    const middle = (from + to) / 2;
+    return arc(inner, outer, from, middle) + arc(inner, outer, middle, to);
+  }
   const [a, b] = at(outer, from), [c, d] = at(outer, to), [e, f] = at(inner, to), [g, h] = at(inner, from);
-  return `M${a} ${b}A${outer} ${outer} 0 ${large} 1 ${c} ${d}L${e} ${f}A${inner} ${inner} 0 ${large} 0 ${g} ${h}Z`;
+  return `M${a} ${b}A${outer} ${outer} 0 0 1 ${c} ${d}L${e} ${f}A${inner} ${inner} 0 0 0 ${g} ${h}Z`;
 };
 
-// drawRing draws the ranges, one path for each node, and the position of a key. The
-// nodes that hold the key have colours.
+// drawRing draws the ranges, one path for each node, and the position of a key. The nodes of a
+// group share their ranges, and each has a lane in them. The nodes that hold the key have colours.
 export function drawRing(target, ring, place, replicas) {
   const paths = ring.nodes.map(() => '');
+  const addRange = (owners, from, to) => owners.forEach((node, lane) => {
+    const width = 26 / owners.length, outer = 96 - lane * width;
+    const inner = outer - width + (lane < owners.length - 1 ? 1 : 0); // A gap separates the lanes.
+    paths[node] += arc(inner, outer, from, to);
+  });
   let from = 0;
   ring.ends.forEach((end, i) => {
-    if (end > from) paths[ring.owner[i]] += arc(70, 96, from, end);
+    if (end > from) addRange(ring.owners[i], from, end);
     from = end;
   });
   // The range after the last end belongs to the first arc.
-  if (ring.ends.length && from < 1) paths[ring.owner[0]] += arc(70, 96, from, 1 - 1e-9);
-  if (ring.nodes.length === 1) paths[0] = arc(70, 96, 0, 0.5) + arc(70, 96, 0.5, 1 - 1e-9);
+  if (ring.ends.length && from < 1) addRange(ring.owners[0], from, 1);
   const [x1, y1] = at(62, place), [x2, y2] = at(106, place);
   target.replaceChildren(...ring.nodes.map((id, i) => {
     const n = replicas.indexOf(id);
