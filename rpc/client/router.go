@@ -14,9 +14,10 @@ import (
 
 const (
 	// Behind proxies, the group of a connection keeps changing. So after building a routeTable, the router rests for
-	// restFactor times as long as that took, and at least for minRest.
+	// restFactor times as long as that took, but between minRest and maxRest.
 	restFactor = 100
 	minRest    = 100 * time.Millisecond
+	maxRest    = 10 * time.Second
 	// maxGroupBytes limits the text with which a coordinator names its group.
 	maxGroupBytes = 64
 	// maxRoutedTenants limits the tenants that a router remembers.
@@ -57,7 +58,7 @@ func (r *router) run(ctx context.Context) {
 		began := time.Now()
 		table := newRouteTable(r.conns.Load())
 		r.table.Store(table)
-		backoff.Sleep(ctx, max(restFactor*time.Since(began), minRest))
+		backoff.Sleep(ctx, min(max(restFactor*time.Since(began), minRest), maxRest))
 	}
 }
 
