@@ -379,12 +379,12 @@ func TestFaultyCoordinatorsOfAGroupCostOnlyTime(t *testing.T) {
 		}
 		group := w.groupOf(key)
 
-		w.Must(group[0].server.Stop(ctx))
+		w.Must(group[2].server.Stop(ctx))
 		w.reached(10, get)
-		w.expectAt("a get beside a stopped coordinator", group[1:], get)
+		w.expectAt("a get beside a stopped coordinator", group[:2], get)
 
 		cutOff(group[1], cluster.Silent)
-		cutOff(group[2], cluster.Rejected)
+		cutOff(group[0], cluster.Rejected)
 		w.reached(10, get)
 		reached := w.reached(10, get)
 		if slices.ContainsFunc(reached, func(m *machine) bool { return slices.Contains(group, m) }) {
@@ -393,7 +393,7 @@ func TestFaultyCoordinatorsOfAGroupCostOnlyTime(t *testing.T) {
 
 		w.Heal()
 		time.Sleep(5 * time.Second)
-		w.expectAt("a get after the faults", group[1:], get)
+		w.expectAt("a get after the faults", group[:2], get)
 	})
 }
 
