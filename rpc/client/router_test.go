@@ -132,7 +132,8 @@ func TestConnectionWithoutAValidGroupKeepsItsTurn(t *testing.T) {
 	} {
 		withRouted(t, append(threes(2), text), func(t *testing.T, c routed) {
 			counts := c.spread(70, 1)
-			if slices.Sort(counts[:6]); !slices.Equal(counts, []int{0, 0, 0, 20, 20, 20, 10}) {
+			slices.Sort(counts[:6])
+			if !slices.Equal(counts, []int{0, 0, 0, 20, 20, 20, 10}) {
 				t.Errorf("with %.20q, the connections get %v", text, counts)
 			}
 		})
