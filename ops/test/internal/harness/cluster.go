@@ -37,6 +37,12 @@ type Shape struct {
 	// Pool limits a coordinator's connections to Postgres.
 	Pool int
 
+	// Zones and VirtualNodes are given to the combined processes in turn. Each may be empty.
+	Zones        []string
+	VirtualNodes []int
+
+	// ReplicationFactor is that of the tenant "default", if it is not three.
+	ReplicationFactor int
 	// PartitionBy is the partition rule of the tenant "default".
 	PartitionBy ring.PartitionRule
 
@@ -161,6 +167,12 @@ func (c *Cluster) AddNode(id string) *Member {
 func (c *Cluster) AddCombined(id string) *Member {
 	m := c.AddCoordinator(id)
 	m.NodeAddress = FreeAddress(c.T)
+	if zones := c.shape.Zones; len(zones) > 0 {
+		m.Flags = []string{"-zone", zones[len(c.Nodes)%len(zones)]}
+	}
+	if weights := c.shape.VirtualNodes; len(weights) > 0 {
+		m.virtualNodes = weights[len(c.Nodes)%len(weights)]
+	}
 	c.Nodes = append(c.Nodes, m)
 	return m
 }
@@ -189,7 +201,7 @@ func (c *Cluster) Start() {
 	for _, m := range c.Coordinators {
 		m.AwaitReadiness(StartTimeout, http.StatusOK, "")
 	}
-	create := []string{"tenant", "create", "default", "-rf", fmt.Sprint(min(len(c.Nodes), replicas))}
+	create := []string{"tenant", "create", "default", "-rf", fmt.Sprint(min(len(c.Nodes), c.shape.replicas()))}
 	if c.shape.PartitionBy != ring.ByKey { // Earlier releases lack the flag.
 		create = append(create, "-partition-by", c.shape.PartitionBy.String())
 	}
@@ -226,13 +238,14 @@ func (c *Cluster) AwaitCaughtUp(within time.Duration) {
 	}
 }
 
-// replicas is the replication factor of the tenant "default", if the cluster has enough nodes.
-const replicas = 3
+// replicas returns the replication factor of the tenant "default", if the cluster has enough nodes.
+func (s Shape) replicas() int { return cmp.Or(s.ReplicationFactor, coord.UsualReplicationFactor) }
 
 // Placement says where the keys of the tenant "default" are.
 type Placement struct {
 	ring.Partitioner
-	Ring *ring.Ring
+	Ring              *ring.Ring
+	ReplicationFactor int
 }
 
 // Placement returns the placement on the ring that the first storage node holds. That ring must have all nodes.
@@ -245,7 +258,7 @@ func (c *Cluster) Placement() (Placement, error) {
 		return Placement{}, fmt.Errorf("the ring has %d of %d nodes", topology.Members(), len(c.Nodes))
 	}
 	members, err := topology.Ring()
-	return Placement{c.partitioner(), members}, err
+	return Placement{c.partitioner(), members, c.shape.replicas()}, err
 }
 
 func (c *Cluster) partitioner() ring.Partitioner {
@@ -254,7 +267,7 @@ func (c *Cluster) partitioner() ring.Partitioner {
 
 // Replicas returns the ids of the storage nodes that hold a token.
 func (p Placement) Replicas(token ring.Token) (ids []string) {
-	for _, i := range p.Ring.Replicas(nil, token, replicas) {
+	for _, i := range p.Ring.Replicas(nil, token, p.ReplicationFactor) {
 		ids = append(ids, p.Ring.Nodes()[i].ID)
 	}
 	return ids
@@ -263,7 +276,7 @@ func (p Placement) Replicas(token ring.Token) (ids []string) {
 // Converged returns an error unless all replicas hold the same versions of keys of the tenant "default".
 func (c *Cluster) Converged(keys ...string) error {
 	holds := func(*Member, ring.Token) bool { return true }
-	if len(c.Nodes) > replicas {
+	if len(c.Nodes) > c.shape.replicas() {
 		placement, err := c.Placement()
 		if err != nil {
 			return err

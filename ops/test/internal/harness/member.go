@@ -32,7 +32,8 @@ type Member struct {
 	Launcher []string // Launcher is the program, or a command that ends with it.
 	Disk     *Disk    // Disk may be nil.
 
-	cluster *Cluster
+	cluster      *Cluster
+	virtualNodes int // virtualNodes is 0 for the default.
 }
 
 // Start starts a process, and returns the member when it serves.
@@ -149,7 +150,11 @@ func (m *Member) configFile() string {
 	}
 	if !c.shape.Join {
 		for _, n := range c.Nodes {
-			text += block(fmt.Sprintf("storage_node %q", n.ID), set("address", n.NodeAddress))
+			settings := set("address", n.NodeAddress)
+			if n.virtualNodes > 0 {
+				settings += set("virtual_nodes", n.virtualNodes)
+			}
+			text += block(fmt.Sprintf("storage_node %q", n.ID), settings)
 		}
 	}
 	return writeFile(c.T, "pairdb.hcl", text)

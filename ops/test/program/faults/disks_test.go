@@ -136,7 +136,7 @@ func freezeDisk(s *server, hold func()) {
 
 // pad writes enough records for damageTable to the storage nodes of a tenant.
 func (r *round) pad(tenant string) {
-	for i := range 60 {
+	for i := range 20 * len(r.cluster.Nodes) {
 		value := make([]byte, 800)
 		rand.Read(value) // so that it cannot be compressed
 		write := &pb.WriteKeyValueRequest{

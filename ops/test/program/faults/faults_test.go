@@ -31,7 +31,7 @@ var (
 	faultsRate = flag.Uint("faults.rate", 1600,
 		"operations per second that the clients of TestFaults make at most; fewer also mean fewer watches")
 	faultsShape = flag.String("faults.shape", "deployed",
-		`the cluster of TestFaults: "deployed", "separate" or "partitioned"`)
+		`the cluster of TestFaults: "deployed", "separate", "partitioned" or "wide"`)
 	faultsQuick = flag.Bool("faults.quick", false,
 		"fail TestFaults if an operation takes more than 2 s although everything that it needs is available")
 )
@@ -65,7 +65,7 @@ func TestFaults(t *testing.T) {
 		t.Fatal("-faults.rate: want at least 1")
 	}
 	if _, known := shapes[*faultsShape]; !known {
-		t.Fatalf("-faults.shape: %q is unknown, want deployed, separate or partitioned", *faultsShape)
+		t.Fatalf("-faults.shape: %q is unknown, want deployed, separate, partitioned or wide", *faultsShape)
 	}
 	logging.Disable() // the Redis driver would print every connection that fails
 	interrupted, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM)
@@ -248,7 +248,9 @@ func TestExcusedFailures(t *testing.T) {
 		for _, o := range c.outages {
 			o.fault.roles = anyServer
 		}
-		if got := (&round{servers: []*server{first, second}, outages: c.outages}).excused(c.failure); got != c.want {
+		r := &round{servers: []*server{first, second}, outages: c.outages}
+		r.placement.ReplicationFactor = 3
+		if got := r.excused(c.failure); got != c.want {
 			t.Errorf("%s: excused is %t", name, got)
 		}
 	}
@@ -271,6 +273,7 @@ func TestExcusedFailuresOfCombinedProcesses(t *testing.T) {
 		{"old-disk", failure{write: true, err: doubt}, false},
 	} {
 		r := &round{servers: []*server{{role: roleCombined}, {role: roleCombined}, {role: roleCombined}}}
+		r.placement.ReplicationFactor = 3
 		for i, f := range chooseFaults(t, c.faults) {
 			r.beginOutage(outage{fault: f, server: r.servers[i]})
 		}

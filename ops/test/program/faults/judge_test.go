@@ -128,6 +128,12 @@ func newRound(t *testing.T, faults []fault, seed uint64) *round {
 	if partitioned() && seed%2 == 0 && len(others) > 0 {
 		faults = others
 	}
+	if shapeOf(seed).ReplicationFactor == 1 {
+		if len(others) == 0 {
+			t.Skip("each of the faults would destroy the only replica")
+		}
+		faults = others
+	}
 	return &round{t: t, seed: seed, faults: faults, once: map[string]acknowledged{},
 		load: harness.NewLoad(t), libraries: libraries{holders: map[string]*holder{}, passed: []int{0}}}
 }

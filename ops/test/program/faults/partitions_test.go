@@ -68,15 +68,16 @@ func (r *round) judgeNeighbours() {
 	}
 }
 
-// lacksQuorum reports whether two of the storage nodes that are down are replicas of a key that an operation needs.
+// lacksQuorum reports whether too many replicas of a key that an operation needs are among the nodes that are down.
 func (r *round) lacksQuorum(f failure, down []*server) bool {
-	if len(down) < 2 {
+	spare := (r.placement.ReplicationFactor - 1) / 2
+	if len(down) <= spare {
 		return false
 	}
 	lost := func(token ring.Token) bool {
 		replicas := r.placement.Replicas(token)
 		elsewhere := func(s *server) bool { return !slices.Contains(replicas, s.name) }
-		return len(slices.DeleteFunc(slices.Clone(down), elsewhere)) > 1
+		return len(slices.DeleteFunc(slices.Clone(down), elsewhere)) > spare
 	}
 	if f.key != "" && !f.keyed {
 		return lost(r.placement.Token(f.key))
@@ -95,7 +96,7 @@ func TestOnlyReplicasExcuseFailures(t *testing.T) {
 	for i := range 5 {
 		nodes = append(nodes, ring.Node{ID: fmt.Sprint("storage-", i), VirtualNodes: 16})
 	}
-	r := &round{placement: harness.Placement{Ring: must.Value(ring.New(nodes))(t)}}
+	r := &round{placement: harness.Placement{Ring: must.Value(ring.New(nodes))(t), ReplicationFactor: 3}}
 	for _, c := range []struct {
 		rule    ring.PartitionRule
 		failure failure

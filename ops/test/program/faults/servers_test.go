@@ -36,10 +36,27 @@ func (r role) has(other role) bool { return r&other != 0 }
 var shapes = map[string]harness.Shape{
 	"deployed":    {HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
 	"partitioned": {Combined: 5, HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
+	"wide":        {HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
 	"separate": {
 		Coordinators: 2, Nodes: 3, Join: true, Idempotency: "redis", Pool: 2, HTTP: true, RedisPort: true,
 		Config: harness.QuickTimeouts + harness.QuickMaintenance + harness.QuickRing,
 	},
+}
+
+// shapeOf returns the cluster of a round. Five rounds of the shape "wide" have every replication factor.
+func shapeOf(seed uint64) harness.Shape {
+	shape := shapes[*faultsShape]
+	switch *faultsShape {
+	case "partitioned":
+		shape.PartitionBy = rules[seed%uint64(len(rules))]
+	case "wide":
+		shape.Combined = 7 + int(seed/2%2)
+		shape.ReplicationFactor = [...]int{4, 3, 1, 5, 2}[seed%5]
+		// If the first nodes share a zone, they also share a group, because no other zone is known yet.
+		shape.Zones = [][]string{nil, {"a", "b", "c"}, {"a", "a", "b", "c"}}[seed%3]
+		shape.VirtualNodes = [][]int{nil, {100, 200}}[seed%2]
+	}
+	return shape
 }
 
 // server is a process that TestFaults disturbs.
@@ -151,12 +168,7 @@ func (r *round) startServers() {
 	uses := func(name string) bool {
 		return slices.ContainsFunc(r.faults, func(f fault) bool { return f.name == name })
 	}
-	shape := shapes[*faultsShape]
-	if partitioned() {
-		shape.PartitionBy = rules[r.seed%uint64(len(rules))]
-		t.Logf(`the tenant "default" is partitioned by %v`, shape.PartitionBy)
-	}
-	c := harness.NewCluster(t, shape)
+	c := harness.NewCluster(t, shapeOf(r.seed))
 	r.cluster = c
 	linkTo := func(address string) *harness.Link {
 		link := harness.StartLink(t)
@@ -218,6 +230,8 @@ func (r *round) startServers() {
 		r.placement, err = c.Placement()
 		return err
 	})
+	t.Logf(`the tenant "default" is partitioned by %v, and has %d replicas on the nodes %v`,
+		r.placement.Rule, r.placement.ReplicationFactor, r.placement.Ring.Nodes())
 	for _, s := range r.servers {
 		if s.Member != nil {
 			s.lives = append(s.lives, s.Process)
