@@ -64,6 +64,8 @@ type Config struct {
 	Supports coord.ClusterVersions
 	// BeforeUpgrade makes Run found the cluster with the oldest cluster version, as the previous release did.
 	BeforeUpgrade bool
+	// WithoutGroups makes Run finish that upgrade at once. The cluster then has no groups until Regroup.
+	WithoutGroups bool
 	// Latency is the delay of every message, so that none overtakes another. Default: random.
 	Latency time.Duration
 	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
@@ -125,11 +127,14 @@ func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
 		var running sync.WaitGroup
 		running.Go(func() { // Fatalf ends this goroutine
 			c.open(dir)
-			if config.BeforeUpgrade {
+			if config.BeforeUpgrade || config.WithoutGroups {
 				c.foundWithOldestVersion()
 			}
 			for range c.config.Coordinators {
 				c.AddCoordinator(nil)
+			}
+			if config.WithoutGroups && !config.BeforeUpgrade {
+				c.FinishUpgrade()
 			}
 			c.Bootstrap()
 			scenario(c)
