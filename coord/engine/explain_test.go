@@ -2,6 +2,7 @@ package engine_test
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -24,8 +25,8 @@ func TestKV_ExplainListsReplicas(t *testing.T) {
 			t.Errorf("got %+v", got)
 		}
 		var members []ring.Node
-		for _, n := range c.Nodes() {
-			members = append(members, ring.Node{ID: n.ID, VirtualNodes: 32})
+		for i, n := range c.Nodes() {
+			members = append(members, ring.Node{ID: n.ID, VirtualNodes: 32, Group: fmt.Sprint("group-", 1+i/3)})
 		}
 		r, err := ring.New(members)
 		if err != nil {

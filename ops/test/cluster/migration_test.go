@@ -29,6 +29,9 @@ func slowCopy(o *engine.Options) {
 	o.CopyRate = 50 << 10
 }
 
+// longCopy has no groups, so that a fourth node receives most of the keys.
+var longCopy = cluster.Config{WithoutGroups: true, Options: slowCopy}
+
 // startSlowCopy adds a node, and returns when a part of the copy is checkpointed.
 func startSlowCopy(c *cluster.Cluster, n *cluster.Node) coord.Migration {
 	c.Fill("k", 400, strings.Repeat("v", 2<<10))
@@ -46,7 +49,7 @@ func startSlowCopy(c *cluster.Cluster, n *cluster.Node) coord.Migration {
 	return m
 }
 
-var cancelledMigrationStartsAfresh = scenario{cluster.Config{Options: slowCopy}, func(c *cluster.Cluster) {
+var cancelledMigrationStartsAfresh = scenario{longCopy, func(c *cluster.Cluster) {
 	ctx := c.Context()
 	e := c.Engine()
 	n4 := c.NewNode()
@@ -73,7 +76,7 @@ func TestRebalance_CancelledMigrationLeavesNoProgress(t *testing.T) {
 }
 
 func TestRebalance_MigrationSurvivesItsCoordinator(t *testing.T) {
-	scenario{cluster.Config{Options: slowCopy}, func(c *cluster.Cluster) {
+	scenario{longCopy, func(c *cluster.Cluster) {
 		m := startSlowCopy(c, c.NewNode())
 		c.LeaseHolder().Crash()
 		c.Await(m)

@@ -182,13 +182,22 @@ func deleteOnce(c *cluster.Cluster, prefix string) {
 	}
 }
 
+// The two replica sets of a split partition are disjoint with groups, and otherwise differ in one node.
 func TestKV_ScansNeedOnlyTheirPartition(t *testing.T) {
-	scenario{taggedCluster(12), func(c *cluster.Cluster) {
+	t.Parallel()
+	t.Run("groups", scansNeedOnlyTheirPartition(false, 6).run)
+	t.Run("no groups", scansNeedOnlyTheirPartition(true, 4).run)
+}
+
+func scansNeedOnlyTheirPartition(withoutGroups bool, splitReplicas int) scenario {
+	config := taggedCluster(12)
+	config.WithoutGroups = withoutGroups
+	return scenario{config, func(c *cluster.Cluster) {
 		meter := meterScans(c)
 		for i, prefix := range []string{"order/{7}", "order/" + c.SplitTag()} {
 			const count = 30
 			replicas := replicaIDs(c, c.Fill(prefix+"/", count, "v")...)
-			expect(c, "replicas of "+prefix, len(replicas), 3+i)
+			expect(c, "replicas of "+prefix, len(replicas), []int{3, splitReplicas}[i])
 			meter.take()
 			scanInEveryWay(c, prefix, count)
 			expect(c, "scanned nodes", fmt.Sprint(slices.Sorted(maps.Keys(meter.take().asked))), fmt.Sprint(replicas))
@@ -206,7 +215,7 @@ func TestKV_ScansNeedOnlyTheirPartition(t *testing.T) {
 			scanInEveryWay(c, prefix, count-len(replicas))
 			c.Heal()
 		}
-	}}.run(t)
+	}}
 }
 
 func TestRangescan_RangesSurviveTheLossOfTheirRecord(t *testing.T) {
@@ -362,7 +371,8 @@ func endMigrationInACut(c *cluster.Cluster, key func(int) string) (written strin
 	return "", nil
 }
 
-var cutOffReplicasListNothing = scenario{withManyRanges(taggedCluster(5)), func(c *cluster.Cluster) {
+// The new node starts a group, and so takes keys from the two nodes that are cut off.
+var cutOffReplicasListNothing = scenario{withManyRanges(taggedCluster(6)), func(c *cluster.Cluster) {
 	key, cutOff := endMigrationInACut(c, func(i int) string { return fmt.Sprintf("order/{%d}/1", i) })
 	folder := strings.TrimSuffix(key, "1")
 

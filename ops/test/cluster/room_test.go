@@ -103,7 +103,7 @@ func TestRebalance_PlanUsesTheSizesOfPartitions(t *testing.T) {
 }
 
 func TestRebalance_ChangesThatDoNotFitAreRefused(t *testing.T) {
-	scenario{cluster.Config{Nodes: 4}, func(c *cluster.Cluster) {
+	scenario{cluster.Config{Nodes: 4, VirtualNodes: 16}, func(c *cluster.Cluster) {
 		ctx := c.Context()
 		members := c.Engine().Members
 		fillBulky(c, cluster.Tenant, "k", 60)

@@ -79,6 +79,7 @@ func TestLeaseHolderDiesInMidMigration(t *testing.T) {
 	m := harness.AwaitMigration(t, survivor, a.GetMigrationId(), "completed")
 	t.Logf("completed %v after the leader was killed: %v", time.Since(killed).Round(time.Millisecond), m.GetProgress())
 	// Reads would repair what the copy has missed, so the keys are counted first.
-	checkShares(t, survivor, []string{"storage-1", "storage-2", "storage-3", "storage-4"}, *topologyKeys, 3)
+	grown := members(t, c.Nodes[1], []string{"storage-1", "storage-2", "storage-3", "storage-4"})
+	checkShares(t, survivor, grown, *topologyKeys, 3)
 	l.Check(once(c.Coordinators[1].Endpoint, client.All))
 }

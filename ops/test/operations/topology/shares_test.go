@@ -17,17 +17,21 @@ import (
 // whole is the number of keys from which the logged figures are meaningful.
 const whole = 50_000
 
-// members returns the ring of these nodes.
-func members(t *testing.T, ids []string) *ring.Ring {
+// members waits until a storage node knows a ring of exactly these nodes, whose ids are sorted, and returns that ring.
+func members(t *testing.T, witness *harness.Member, ids []string) (r *ring.Ring) {
 	t.Helper()
-	nodes := make([]ring.Node, len(ids))
-	for i, id := range ids {
-		nodes[i] = ring.Node{ID: id, VirtualNodes: 150}
-	}
-	r, err := ring.New(nodes)
-	if err != nil {
-		t.Fatal(err)
-	}
+	harness.Eventually(t, harness.StartTimeout, func() error {
+		topology, err := witness.Topology()
+		if err != nil {
+			return err
+		}
+		nodes := topology.RingNodes()
+		if !slices.EqualFunc(nodes, ids, func(n ring.Node, id string) bool { return n.ID == id }) {
+			return fmt.Errorf("the ring has %v, want %v", nodes, ids)
+		}
+		r, err = ring.New(nodes)
+		return err
+	})
 	return r
 }
 
@@ -58,17 +62,17 @@ func moving(before *ring.Ring, rf int, after *ring.Ring, nextRF int, keys int) (
 
 // checkShares waits until the number of keys on each node matches its ranges within a
 // tenth, and their sum matches the total.
-func checkShares(t *testing.T, client pb.CoordinatorServiceClient, ids []string, keys, rf int) {
+func checkShares(t *testing.T, client pb.CoordinatorServiceClient, r *ring.Ring, keys, rf int) {
 	t.Helper()
-	want := shares(members(t, ids), rf)
+	want := shares(r, rf)
 	worst := 0.0
 	harness.Eventually(t, 60*time.Second, func() error {
 		resp, err := client.ListStorageNodes(t.Context(), &pb.ListStorageNodesRequest{})
 		if err != nil {
 			return err
 		}
-		if len(resp.GetNodes()) != len(ids) {
-			return fmt.Errorf("%d nodes, want %v", len(resp.GetNodes()), ids)
+		if len(resp.GetNodes()) != r.Len() {
+			return fmt.Errorf("%d nodes, want %v", len(resp.GetNodes()), r.Nodes())
 		}
 		worst = 0
 		total := int64(0)
@@ -89,5 +93,5 @@ func checkShares(t *testing.T, client pb.CoordinatorServiceClient, ids []string,
 		}
 		return nil
 	})
-	t.Logf("%d nodes: none is further than %.1f %% from what its ranges give it", len(ids), 100*worst)
+	t.Logf("%d nodes: none is further than %.1f %% from what its ranges give it", r.Len(), 100*worst)
 }

@@ -64,6 +64,7 @@ func TestTopologyUnderLoad(t *testing.T) {
 	before := l.Lap(99)
 
 	ids := []string{"storage-1", "storage-2", "storage-3"}
+	placed := members(t, c.Nodes[1], ids)
 	rf := 3
 	api := leader.Dial()
 	reader := once(survivor.Endpoint, client.All)
@@ -84,7 +85,8 @@ func TestTopologyUnderLoad(t *testing.T) {
 		took := time.Since(began)
 		during := l.Lap(99)
 		moved := sent() - counts // replicas, without those of a killed coordinator
-		theory := moving(members(t, ids), rf, members(t, nextIDs), nextRF, keys)
+		next := members(t, c.Nodes[1], nextIDs)
+		theory := moving(placed, rf, next, nextRF, keys)
 		t.Logf("%s: %v; %.0f replicas sent, %.0f in theory (%.2f), %.1f %% of all; p99 %v, before %v (%.1f times)",
 			what, took.Round(time.Millisecond), moved, theory, moved/max(theory, 1), 100*theory/float64(keys*nextRF),
 			during, before, float64(during)/float64(before))
@@ -95,8 +97,9 @@ func TestTopologyUnderLoad(t *testing.T) {
 			t.Errorf("%s: %.0f replicas were sent, in theory %.0f", what, moved, theory)
 		}
 		ids = nextIDs
+		placed = next
 		rf = nextRF
-		checkShares(t, api, ids, keys+sampledKeys, rf)
+		checkShares(t, api, placed, keys+sampledKeys, rf)
 		l.Each(l.Keys()[:keys/max(1, keys/10_000)], func(key string) error { return l.Read(reader, key) })
 	}
 	add := func(id string) (*harness.Member, string) {
