@@ -99,7 +99,8 @@ func TestTopology_OnlyPairsWithinAGroupMakeKeysUnavailable(t *testing.T) {
 				states[i].Unavailable = coord.ErrReplicaUnavailable
 				states[j].Unavailable = coord.ErrReplicaUnavailable
 				harmful := len(c.Engine().Outages(states)) > 0
-				expect(c, "outage without "+states[i].ID+" and "+states[j].ID, harmful, states[i].Group == states[j].Group)
+				inOneGroup := states[i].Group == states[j].Group
+				expect(c, "outage without "+states[i].ID+" and "+states[j].ID, harmful, inOneGroup)
 				if harmful {
 					pairs++
 				}

@@ -10,7 +10,9 @@ import (
 // With this many keys and virtual nodes, some ranges of the new ring begin within a leaf that has keys.
 // Within a group, the second node would bring no new tokens.
 var treeFollowsTheRing = scenario{
-	cluster.Config{Nodes: 1, ReplicationFactor: 1, VirtualNodes: 64, ScrubPeriod: 1000 * time.Hour, WithoutGroups: true},
+	cluster.Config{
+		Nodes: 1, ReplicationFactor: 1, VirtualNodes: 64, ScrubPeriod: 1000 * time.Hour, WithoutGroups: true,
+	},
 	func(c *cluster.Cluster) {
 		c.Fill("k", 400, "v")
 		c.Await(c.Add(c.NewNode()))
