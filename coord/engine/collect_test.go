@@ -103,7 +103,7 @@ func TestGC_CollectPassesAFaultyNode(t *testing.T) {
 }
 
 func TestGC_CollectionContinuesAtItsCheckpoint(t *testing.T) {
-	withCollector(t, cluster.Config{}, func(c *cluster.Cluster, newCollector func() *gc.Collector) {
+	withCollector(t, cluster.Config{VirtualNodes: 12}, func(c *cluster.Cluster, newCollector func() *gc.Collector) {
 		// Each range seems to have so many records that the rate limit makes the collection long.
 		var first atomic.Pointer[ring.Token]
 		n := c.Node("n1")

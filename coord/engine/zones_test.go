@@ -51,7 +51,7 @@ func TestRebalance_ClusterAdoptsZones(t *testing.T) {
 			t.Fatalf("without zones: %+v, %v", m, err)
 		}
 		for i, n := range c.Nodes() {
-			n.Zone = string("abc"[i%3])
+			n.Zone = string("aaccbb"[i]) // Each group has two nodes of one zone, so keys must move.
 			if m, err := e.Members.AddNode(t.Context(), n.Registration()); err != nil || m.ID != "" {
 				t.Fatalf("record a zone: %+v, %v", m, err)
 			}
@@ -112,15 +112,15 @@ func TestRebalance_ClusterAdoptsZones(t *testing.T) {
 			}
 		}
 		c.Node("n1").SetReach(cluster.Rejected)
-		c.Node("n4").SetReach(cluster.Rejected)
+		c.Node("n2").SetReach(cluster.Rejected)
 		if listed, err := list(); err != nil || len(listed) != keys {
 			t.Errorf("without a zone %d keys are listed, %v", len(listed), err)
 		}
-		c.Node("n2").SetReach(cluster.Rejected)
+		c.Node("n3").SetReach(cluster.Rejected)
 		if _, err := list(); !errors.Is(err, coord.ErrNoQuorum) {
 			t.Errorf("without a zone and another node: %v", err)
 		}
-		for _, id := range []string{"n1", "n2", "n4"} {
+		for _, id := range []string{"n1", "n2", "n3"} {
 			c.Node(id).SetReach(cluster.Up)
 		}
 		// A restart without the flag keeps the zone.
@@ -144,7 +144,7 @@ func TestRebalance_LostZoneIsRemoved(t *testing.T) {
 			put(t, e, fmt.Sprint(i), "value", coord.All)
 		}
 		for i, n := range c.Nodes() {
-			n.Zone = string("abc"[i%3])
+			n.Zone = string("abc"[i/3]) // Each group lies within one zone, so keys must move.
 			if _, err := e.Members.AddNode(t.Context(), n.Registration()); err != nil {
 				t.Fatal(err)
 			}
@@ -154,7 +154,7 @@ func TestRebalance_LostZoneIsRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 		completed(t, e, m)
-		lost := []string{"n1", "n4"}
+		lost := []string{"n1", "n2"}
 		for _, id := range lost {
 			c.Node(id).SetReach(cluster.Rejected)
 		}
