@@ -167,7 +167,7 @@ func (h *HLC) nextTimestamp(shard *hlcShard, seen, lastIssued int64) (int64, coo
 		return timestamp, coord.IntentPropose // This HLC is not the broken clock.
 	}
 
-	// This HLC may be the broken clock, so a replica accepts the timestamp only if it is just above all that the replica
+	// This HLC may be the broken clock, so a replica accepts the timestamp only if it is just above all that it
 	// knows of the key. That need not hold for a quorum, however often the write is repeated.
 	h.signalStuck()
 	return timestamp, coord.IntentWrite
