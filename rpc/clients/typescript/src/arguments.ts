@@ -29,7 +29,8 @@ const limit = optional(["a whole number", (v) => typeof v === "number" && v >= 0
 const positiveLimit = optional(["a whole number of at least 1", (v) => limit[1](v) && v > 0]);
 const margin = optional(["milliseconds", Number.isFinite]);
 const isInt64 = (v: unknown) => (typeof v === "bigint" ? BigInt.asIntN(64, v) === v : Number.isSafeInteger(v));
-const int64 = optional(["a safe integer or a bigint of 64 bits", isInt64]);
+export const INT64: Rule = ["a safe integer or a bigint of 64 bits", isInt64];
+const int64 = optional(INT64);
 const pem = either(name, ["bytes", (v) => tagOf(v) === "Uint8Array"]);
 const codec = optional(["encode and decode", (v) => FUNCTION[1](v?.encode) && FUNCTION[1](v.decode)]);
 const version: Rule = ["the version of an entry", (v) => TEXT[1](v) && /^[^"]+$/.test(v)];

@@ -17,6 +17,7 @@ export type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Writte
 export type { Lease, LeaseHolder, LeaseOptions } from "./lease.js";
 export type { Mirror, MirrorOptions } from "./mirror.js";
 export type * from "./options.js";
+export { type KeyPart, keyPrefix, makeKey, splitKey, Tag } from "./parts.js";
 export type { CreateTenantOptions, Limit, Limits, PartitionRule, Tenant, TenantLimits } from "./tenants.js";
 export type { Transaction, TransactOptions } from "./transact.js";
 export type { Codec, Entry, Item, Value } from "./value.js";

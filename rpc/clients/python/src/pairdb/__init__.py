@@ -57,6 +57,7 @@ from ._errors import (
 from ._keys import WriteResult
 from ._lease import AsyncLease, LeaseHolder
 from ._listing import Stat
+from ._parts import KeyPart, Tag, key_prefix, make_key, split_key
 from ._session import Consistency
 from ._tenants import Limit, Limits, PartitionRule, Tenant, TenantLimits
 from ._transact import AsyncTransaction
@@ -94,6 +95,7 @@ __all__ = [
     "IfVersion",
     "Increment",
     "InvalidRequest",
+    "KeyPart",
     "Lease",
     "LeaseHeld",
     "LeaseHolder",
@@ -115,6 +117,7 @@ __all__ = [
     "RateLimited",
     "Stat",
     "Step",
+    "Tag",
     "Tenant",
     "TenantExists",
     "TenantFrozen",
@@ -125,4 +128,7 @@ __all__ = [
     "Unavailable",
     "WatchUpdate",
     "WriteResult",
+    "key_prefix",
+    "make_key",
+    "split_key",
 ]
