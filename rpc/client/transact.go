@@ -34,6 +34,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	for overtaken := 0; ; {
 		tx := &Tx{client: c, ctx: ctx, read: map[string]Entry{}, changed: map[string]Entry{}}
 		tx.scanned = map[Range][]Entry{}
+		tx.incremented = map[string]bool{}
 		mixed, rejection := tx.run(f)
 		if tx.overtaken {
 			overtaken++
@@ -64,7 +65,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 				}
 				return err
 			}); err != nil {
-				return err
+				return tx.withKey(err)
 			} else if result.Matched {
 				return rejection
 			}
@@ -73,6 +74,17 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 			return call.giveUp(ctx)
 		}
 	}
+}
+
+// withKey adds the key to the error of a step, because the caller of Transact does not know the steps' indexes.
+func (tx *Tx) withKey(err error) error {
+	failed, ok := errors.AsType[*Error](err)
+	if !ok || failed.Step == nil || *failed.Step < 0 || *failed.Step >= len(tx.request.Then) {
+		return err
+	}
+	named := *failed
+	named.Message = fmt.Sprintf("key %q: %s", tx.request.Then[*failed.Step].Key, failed.Message)
+	return &named
 }
 
 // refusesArgument reports whether a request had no effect because of a key or value, which a run may have computed.
@@ -129,6 +141,8 @@ type Tx struct {
 	failure *Error // failure is the error of a failed read or a rejected write.
 	// overtaken is set if a value that the response to a range had no room for has changed before it was fetched.
 	overtaken bool
+	// incremented has the changed keys whose last change is an increment. Only the commit computes their values.
+	incremented map[string]bool
 }
 
 // Get returns the value of a key, including the transaction's own changes. Get fails with
@@ -147,6 +161,9 @@ func (tx *Tx) known(key string) (Entry, bool) {
 }
 
 func (tx *Tx) entry(key string) (Entry, error) {
+	if tx.incremented[key] {
+		return Entry{}, tx.fail(errIncremented(key))
+	}
 	e, known := tx.known(key)
 	if !known || e.Omitted {
 		found, err := tx.client.Read(tx.ctx, ReadRequest{Key: key, Level: Quorum})
@@ -215,12 +232,43 @@ func (tx *Tx) write(s Step) {
 	}
 	s.Kind = StepWrite
 	s.Value = append([]byte{}, s.Value...)
-	tx.changed[s.Key] = Entry{Key: s.Key, Value: s.Value}
+	tx.change(s, Entry{Key: s.Key, Value: s.Value})
+}
+
+func (tx *Tx) change(s Step, result Entry) {
+	tx.changed[s.Key] = result
+	tx.incremented[s.Key] = s.Kind == StepIncrement
 	tx.request.Then = append(tx.request.Then, s)
 }
 
 // Delete deletes a key when the transaction commits.
 func (tx *Tx) Delete(key string) {
-	tx.changed[key] = Entry{}
-	tx.request.Then = append(tx.request.Then, Step{Kind: StepDelete, Key: key})
+	tx.change(Step{Kind: StepDelete, Key: key}, Entry{})
+}
+
+// Increment adds to a number when the transaction commits. It does not read the key, so the key's other writers cause
+// no conflict. Transact fails with ErrOutOfBounds or ErrNotANumber if the increment does, and then changes nothing.
+//
+// The sum is unknown until the commit, so a later Get or List of the key ends the transaction with ErrInvalidRequest.
+// So does a Tenant or an IdempotencyKey in req, because those belong to the whole transaction.
+func (tx *Tx) Increment(req IncrementRequest) {
+	if (req.Tenant != "" || req.IdempotencyKey != "") && tx.failure == nil {
+		tx.failure = invalid(true,
+			fmt.Sprintf("the increment of %q has a Tenant or an IdempotencyKey, want neither", req.Key))
+	}
+	step := Step{Kind: StepIncrement, Key: req.Key, Delta: req.Delta, Initial: req.Initial, TTL: req.TTL}
+
+	// The caller may reuse the variables of the bounds before the commit.
+	if req.Min != nil {
+		step.Min = new(*req.Min)
+	}
+	if req.Max != nil {
+		step.Max = new(*req.Max)
+	}
+	tx.change(step, Entry{})
+}
+
+func errIncremented(key string) *Error {
+	return invalid(true,
+		fmt.Sprintf("%q is read after its increment, want the read first: the commit computes the sum", key))
 }

@@ -68,6 +68,7 @@ export const FIELDS = {
   commit,
   transact,
   expiry,
+  counter,
   range: { ...listing, metadata: flag, atomic: flag },
   keys: { ...listing, delimiter: text, atomic: flag },
   stats: { ...listing, delimiter: text },

@@ -3,6 +3,7 @@ import {
   commit,
   type Committed,
   type Comparison,
+  type IncrementOptions,
   type KeyRange,
   type Program,
   type RangeEntry,
@@ -40,6 +41,12 @@ export interface Transaction {
   put(key: string, value: Value, expiry?: Expiry): void;
   /** Deletes a key at the commit. */
   delete(key: string): void;
+  /**
+   * Adds to a number at the commit. The key is not read, so its other writers cause no conflict. If the step fails,
+   * `transact` fails with `OUT_OF_BOUNDS` or `NOT_A_NUMBER`, and changes nothing. The sum is unknown until the commit,
+   * so a later `get` or `range` of the key fails with `INVALID_REQUEST`.
+   */
+  increment(key: string, options?: IncrementOptions): void;
 }
 
 class Run implements Transaction {
@@ -50,6 +57,8 @@ class Run implements Transaction {
   overtaken = false;
   readonly #reads = new Map<string, Promise<Entry | undefined>>();
   readonly #changes = new Map<string, Item | undefined>();
+  /** The changed keys whose values only the commit computes. */
+  readonly #incremented = new Set<string>();
   readonly #scans = new Map<string, Promise<RangeEntry[]>>();
   /** The entries whose versions the comparison of a range covers. */
   readonly #listed = new Map<string, RangeEntry>();
@@ -67,6 +76,7 @@ class Run implements Transaction {
 
   get(key: string, ...surplus: unknown[]): Promise<Item | undefined> {
     this.#check(surplus);
+    if (this.#incremented.has(key)) return this.#track(Promise.reject(unknownSum(key)));
     if (this.#changes.has(key)) return Promise.resolve(this.#changes.get(key));
     return this.#read(key);
   }
@@ -98,6 +108,8 @@ class Run implements Transaction {
     if (limit === 0) return [];
     this.#prefix ||= range.prefix;
     const covers = (key: string) => key.startsWith(prefix) && order(key, start) >= 0 && (!end || order(key, end) < 0);
+    const incremented = [...this.#incremented].find(covers);
+    if (incremented !== undefined) throw unknownSum(incremented);
     const own = new Map([...this.#changes].filter(([key]) => covers(key)));
     const written = [...own.keys()].filter((key) => own.get(key));
     const wider = { ...range, limit: limit && limit + own.size - written.length };
@@ -129,12 +141,21 @@ class Run implements Transaction {
     const keepTtl = this.#reads.has(key) || this.#changes.has(key);
     this.steps.push({ put: key, value: bytes, ...(expiry === undefined ? { keepTtl } : checked("expiry", expiry)) });
     this.#changes.set(key, this.values.item(key, { value: bytes }));
+    this.#incremented.delete(key);
   }
 
   delete(key: string, ...surplus: unknown[]): void {
     this.#check(surplus);
     this.steps.push({ delete: key });
     this.#changes.set(key, undefined);
+    this.#incremented.delete(key);
+  }
+
+  increment(key: string, options: IncrementOptions = {}, ...surplus: unknown[]): void {
+    this.#check(surplus);
+    this.steps.push({ increment: expect("the key", key), ...checked("counter", options) });
+    this.#changes.set(key, undefined);
+    this.#incremented.add(key);
   }
 
   /** Returns the first prefix that the run has listed, or the first key that it has read and changed, or only read. */
@@ -211,7 +232,8 @@ export class Transactor {
         if (!valid && (endTurn || compare.length === 0 || !this.transport.turns.has(key))) {
           if (scope.left < slackOf(timeout)) notApplied(late());
           const send = (then: Step[]) => commit(this.transport, { compare, then }, rest());
-          const committed = then.length > 0 ? await send(then).catch((error) => run.refuse(error)) : null;
+          const committed =
+            then.length > 0 ? await send(then).catch((error) => run.refuse(withKey(error, then))) : null;
           valid = committed?.matched ?? (compare.length <= 1 || (await send([]).catch(notApplied)).matched);
         }
         if (valid && run.refusal) throw run.refusal;
@@ -263,6 +285,20 @@ export class Transactor {
     const timer = setTimeout(end, MAX_TURN);
     return end;
   }
+}
+
+function unknownSum(key: string): PairDBError {
+  return invalid(
+    `${JSON.stringify(key)} is read after its increment, want the read first: the commit computes the sum`,
+  );
+}
+
+/** Adds the key to the error of an increment, because the caller of `transact` does not know the steps' indexes. */
+function withKey(error: unknown, steps: Step[]): unknown {
+  if (!hasReason(error, "OUT_OF_BOUNDS", "NOT_A_NUMBER")) return error;
+  const step = steps[error.step ?? -1];
+  if (!step || !("increment" in step)) return error;
+  return new PairDBError(error.reason, `key ${JSON.stringify(step.increment)}: ${error.message}`, { ...error });
 }
 
 function rangeTooLarge(): PairDBError {

@@ -246,6 +246,23 @@ class Transaction:
         """Delete a key at the commit."""
         self._tx.delete(key)
 
+    def increment(
+        self,
+        key: str,
+        delta: int = 1,
+        *,
+        initial: int = 0,
+        min: int | None = None,
+        max: int | None = None,
+        ttl: Duration | None = None,
+    ) -> None:
+        """Add to a number at the commit. The key is not read, so its other writers cause no conflict.
+
+        If the increment fails, `transact` raises OutOfBounds or NotANumber, and changes nothing.
+        The sum is unknown until the commit, so a later `get` or `range` of the key raises InvalidRequest.
+        """
+        self._tx.increment(key, delta, initial=initial, min=min, max=max, ttl=ttl)
+
 
 class Lease:
     """A lease that this process holds, and renews in the background. It is safe for threads.

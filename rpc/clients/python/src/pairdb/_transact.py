@@ -16,6 +16,7 @@ from ._commit import (
     IfLease,
     IfRangeVersion,
     IfVersion,
+    Increment,
     Put,
     Range,
     RangeResult,
@@ -24,7 +25,7 @@ from ._commit import (
 )
 from ._driver import T
 from ._entry import Duration, Entry
-from ._errors import Contention, Forbidden, InvalidRequest, LeaseLost, PairDBError
+from ._errors import Contention, Forbidden, InvalidRequest, LeaseLost, NotANumber, OutOfBounds, PairDBError
 from ._help import internal
 from ._keys import read
 from ._session import Session, backoff, slack
@@ -45,6 +46,7 @@ class AsyncTransaction:
         self._session, self._due, self._idempotent = session, due, idempotent
         self._read: dict[str, Entry | None] = {}
         self._changed: dict[str, Entry | None] = {}
+        self._incremented: set[str] = set()  # The changed keys whose values only the commit computes.
         self._scanned: dict[Range, list[Entry]] = {}
         self._compare: list[Comparison] = []
         self._steps: list[Step] = []
@@ -55,6 +57,8 @@ class AsyncTransaction:
     async def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
         check([("key", key)])
+        if key in self._incremented:
+            raise self._unknown_sum(key)
         if key in self._changed:
             return self._changed[key]
         listed = self._read.get(key)
@@ -80,6 +84,8 @@ class AsyncTransaction:
         wanted = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
         if limit == 0:
             return []
+        if incremented := next(filter(wanted._covers, self._incremented), None):
+            raise self._unknown_sum(incremented)
         own = {key: entry for key, entry in self._changed.items() if wanted._covers(key)}
         stored = await self._scan(replace(wanted, limit=limit and limit + list(own.values()).count(None)))
         keys = [key for key in own.keys() | {entry.key for entry in stored} if own.get(key, True)]
@@ -126,11 +132,40 @@ class AsyncTransaction:
         """Delete a key at the commit."""
         self._change(Delete(key), None)
 
-    def _change(self, step: Put | Delete, entry: Entry | None) -> None:
+    def increment(
+        self,
+        key: str,
+        delta: int = 1,
+        *,
+        initial: int = 0,
+        min: int | None = None,
+        max: int | None = None,
+        ttl: Duration | None = None,
+    ) -> None:
+        """Add to a number at the commit. The key is not read, so its other writers cause no conflict.
+
+        If the increment fails, `transact` raises OutOfBounds or NotANumber, and changes nothing.
+        The sum is unknown until the commit, so a later `get` or `range` of the key raises InvalidRequest.
+        """
+        step = Increment(key, delta, initial=initial, min=min, max=max, ttl=ttl)
+        check(vars(step).items())
+        self._change(step, None)
+
+    def _unknown_sum(self, key: str) -> PairDBError:
+        """End the transaction, and return its error."""
+        text = f"{key!r} is read after its increment, want the read first: the commit computes the sum"
+        self._failure = InvalidRequest(text)
+        return self._failure
+
+    def _change(self, step: Put | Delete | Increment, entry: Entry | None) -> None:
         if self._ended:
             raise InvalidRequest("the function of the transaction has returned, so the change would be lost")
         self._steps.append(step)
         self._changed[step.key] = entry
+        if isinstance(step, Increment):
+            self._incremented.add(step.key)
+        else:
+            self._incremented.discard(step.key)
 
     async def _commit(self, steps: list[Step]) -> bool:
         """Run the steps if everything that was read is still current, and report whether it was."""
@@ -143,6 +178,10 @@ class AsyncTransaction:
             if error.outcome == "in_doubt" or await self._send([]):
                 raise
             return False
+        except (OutOfBounds, NotANumber) as error:  # The caller does not know the indexes of the steps.
+            if error.step is not None and isinstance(step := steps[error.step], Increment):
+                error.args = (f"key {step.key!r}: {error.args[0]}",)
+            raise
 
     async def _send(self, steps: list[Step]) -> bool:
         return (not steps and len(self._compare) <= 1) or (await self._request(self._compare, steps)).matched
