@@ -67,6 +67,11 @@ func (v *View) HasQuorums(rf int, peers []*Peer) bool {
 	return v.gap(v.scopeOfFactor(rf), peers) == nil
 }
 
+// HasQuorumsIn is like HasQuorums for the keys of one tenant in a span.
+func (v *View) HasQuorumsIn(t *coord.Tenant, span ring.Span, peers []*Peer) bool {
+	return v.gap(v.scopeOf(t.Keyspace, t.ReplicationFactor, span), peers) == nil
+}
+
 // checkQuorums returns a *coord.QuorumError unless the nodes without an error suffice for a scan.
 func (v *View) checkQuorums(phase string, scope scanScope, asked []*Peer, errs []error) error {
 	gap := v.gap(scope, Succeeded(asked, errs))

@@ -6,7 +6,7 @@
 //
 // The invariant: a token is sent only after, for each change before the token, that version
 // or a higher version was sent. A committed version is in the logs of a quorum, so
-// a minority of logs may be unreachable. If A and B log version 5 of a key and a
+// the logs of a minority of each key's replicas may be unreachable. If A and B log version 5 of a key and a
 // client writes version 6 before the read, the watch sends only 6. If the logs
 // may have a gap, the watch lists all keys again (a resync).
 //

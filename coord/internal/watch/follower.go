@@ -83,8 +83,7 @@ type followedRing struct {
 	quorum int                 // quorum is the least number of replicas that store a committed version.
 	// outdated is the newest epoch since which two migrations have ended, or 0.
 	outdated uint64
-	// hasQuorumsWithout reports whether every key keeps its quorums without some disks. It is nil for a partition,
-	// whose nodes all hold the same keys.
+	// hasQuorumsWithout, which may be nil, reports whether every watched key keeps its quorums without some disks.
 	hasQuorumsWithout func(absent []uint64) bool
 }
 
@@ -140,8 +139,9 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	}
 
 	// If a whole quorum is absent, a committed version could be in none of the logs that the watch reads.
+	// Each ring is judged anew, because absent nodes that shared no keys may do so after a migration.
 	f.epoch = r.epoch
-	return !begins || r.coveredWithout(absent)
+	return r.coveredWithout(absent)
 }
 
 // read marks the keys in a page of a node's change log as to be read. wanted reports whether the client watches a key.

@@ -73,3 +73,17 @@ func TestFollowerFromACancelledRemoval(t *testing.T) {
 		}
 	}
 }
+
+// The watch has never reached two nodes, which share no keys until a migration makes them a quorum.
+func TestFollowerWhoseAbsentNodesBecomeAQuorum(t *testing.T) {
+	disks := map[uint64]diskRole{1: diskStays, 2: diskStays, 3: diskStays}
+	ends := map[uint64]coord.ChangesPage{3: {Next: 5}}
+	var f follower
+	for epoch, apart := range []bool{true, true, false} {
+		r := &followedRing{epoch: uint64(epoch), disks: disks, quorum: 2}
+		r.hasQuorumsWithout = func([]uint64) bool { return apart }
+		if continues := f.follow(r, ends); continues != apart {
+			t.Errorf("epoch %d: the watch continues: %t", epoch, continues)
+		}
+	}
+}

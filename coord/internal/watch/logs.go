@@ -51,12 +51,10 @@ func logsOf(v *cluster.View, t *coord.Tenant, prefix string) (followedRing, map[
 		}
 	}
 
-	if !partitioned {
-		r.hasQuorumsWithout = func(absent []uint64) bool {
-			present := maps.Clone(peers)
-			maps.DeleteFunc(present, func(id uint64, _ *cluster.Peer) bool { return slices.Contains(absent, id) })
-			return v.HasQuorums(t.ReplicationFactor, slices.Collect(maps.Values(present)))
-		}
+	r.hasQuorumsWithout = func(absent []uint64) bool {
+		present := maps.Clone(peers)
+		maps.DeleteFunc(present, func(id uint64, _ *cluster.Peer) bool { return slices.Contains(absent, id) })
+		return v.HasQuorumsIn(t, span, slices.Collect(maps.Values(present)))
 	}
 	return r, peers
 }

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -85,6 +86,33 @@ func TestTopology_EverythingWorksWithOneNodeDownInEachGroup(t *testing.T) {
 			expect(c, "outages", len(e.Outages(states)), 0)
 		}}.run)
 	}
+}
+
+func TestWatch_SplitPartitionWorksWithOneNodeDownInEachGroup(t *testing.T) {
+	scenario{taggedCluster(6), func(c *cluster.Cluster) {
+		const count = 20
+		prefix := c.SplitTag()
+		expect(c, "replicas of the partition", len(replicaIDs(c, c.Fill(prefix, count, "old")...)), 6)
+		c.Node("n1").SetReach(cluster.Rejected)
+		c.Node("n4").SetReach(cluster.Rejected)
+
+		token := watchPrefixUntil(c, prefix, nil, "it has a token", hasToken)
+		c.Fill(prefix, count, "new")
+		seen := map[string]bool{}
+		watchPrefixUntil(c, prefix, token, "it has all changes, and is current", func(u coord.WatchUpdate) bool {
+			for _, k := range u.Keys {
+				if string(k.Version.Value) == "new" {
+					seen[k.Key] = true
+				}
+			}
+			return len(seen) == count && len(u.Keys) == 0
+		})
+
+		c.Node("n5").SetReach(cluster.Rejected)
+		req := coord.WatchRequest{Tenant: cluster.Tenant, Prefix: prefix, FromNow: true}
+		err := c.Engine().Watches.Watch(c.Context(), req, func(coord.WatchUpdate) error { return errEnough })
+		expect(c, "a watch lacks its quorum without n4 and n5", errors.Is(err, coord.ErrNoQuorum), true)
+	}}.run(t)
 }
 
 func TestTopology_OnlyPairsWithinAGroupMakeKeysUnavailable(t *testing.T) {
