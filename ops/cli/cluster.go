@@ -149,6 +149,12 @@ func formatVerdict(v *pb.Verdict) string {
 		for i := 1; i < len(do); i += 2 {
 			do[i] = strings.ReplaceAll(do[i], " ", glue)
 		}
+		// A sentence that follows a command begins a new line, or it would look like further arguments.
+		for i := 2; i < len(do); i += 2 {
+			if sentence, follows := strings.CutPrefix(do[i], " "); follows {
+				do[i] = "\n" + sentence
+			}
+		}
 		text := strings.TrimSpace(what + "\n" + f.GetMeans() + "\n" + strings.Join(do, ""))
 		b.WriteString(strings.NewReplacer("\n", "\n"+indent, glue, " ").Replace(wordwrap.WrapString(text,
 			human.ScreenWidth-uint(len(indent)))) + "\n")

@@ -84,6 +84,9 @@ var clusterStories = []story[*site]{
 		s.Await(s.Add(s.NewNode()))
 		s.Await(s.Remove(s.n1, coord.Removal{}))
 		s.reads(verdict.OK, "Regrouping")
+		if status := s.runs("status"); !strings.Contains(status, "coordinator node zones -plan\n") {
+			s.Fatalf("the command does not end its line:\n%s", status)
+		}
 		plan := s.runs(s.copies("node zones -plan")...)
 		if !strings.Contains(plan, "This also regroups the nodes: 1 of 3") {
 			s.Fatalf("the plan hides the regrouping:\n%s", plan)
