@@ -219,6 +219,14 @@ func (a *arguments) run(t *testing.T, call string, db *client.Client, address st
 		return stepOnly(ctx, db, client.Step{Kind: client.StepReadRange, Range: keys})
 	case "step_delete_range":
 		return stepOnly(ctx, db, client.Step{Kind: client.StepDeleteRange, Range: keys})
+	case "tx_increment":
+		err = db.Transact(ctx, func(tx *client.Tx) error {
+			tx.Increment(client.IncrementRequest{
+				Key: key, Delta: a.Delta, Initial: a.Initial, Min: a.Min, Max: a.Max, TTL: a.TTL,
+			})
+			return nil
+		})
+
 	case "tx_put":
 		err = db.Transact(ctx, func(tx *client.Tx) error {
 			tx.PutTTL(key, two, a.TTL)

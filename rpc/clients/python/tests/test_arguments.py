@@ -89,6 +89,7 @@ def calls(db: Any, connect: Connect) -> dict[str, Callable[..., Any]]:
         "step_get_range": lambda **given: names(step(pairdb.GetRange(Range(**given))).entries),
         "step_delete_range": lambda **given: step(pairdb.DeleteRange(Range(**given))),
         "transact": lambda **given: transact(lambda tx: tx.put("b", "2"), **given),
+        "tx_increment": lambda key="b", **given: transact(lambda tx: tx.increment(key, **given)),
         "tx_put": lambda **given: transact(lambda tx: tx.put("b", "2", **given)),
         "tx_range": lambda **given: names(transact(lambda tx: tx.range(**given))),
         "watch": watch,
@@ -141,6 +142,7 @@ def test_every_optional_argument_is_in_the_table() -> None:
     functions |= {"client": AsyncClient, "step_put": Put, "step_increment": pairdb.Increment}
     functions |= {"step_get_range": Range, "step_delete_range": Range}
     functions |= {"tx_put": pairdb.AsyncTransaction.put, "tx_range": pairdb.AsyncTransaction.range}
+    functions |= {"tx_increment": pairdb.AsyncTransaction.increment}
     optional = {
         (call, name)
         for call, function in functions.items()

@@ -55,6 +55,7 @@ const CALLS: Record<string, (given: any) => Promise<unknown>> = {
   step_get_range: async (range) => names((await step({ getRange: range })).entries!),
   step_delete_range: (range) => step({ deleteRange: range }),
   transact: (given) => db.transact((tx) => tx.put("b", "2"), given),
+  tx_increment: ({ key = "b", ...given }) => db.transact((tx) => tx.increment(key, given)),
   tx_put: (given) => db.transact((tx) => tx.put("b", "2", given)),
   tx_range: async (range) => names(await db.transact((tx) => tx.range(range))),
   lease: (given) => db.lease("l", () => {}, given),
