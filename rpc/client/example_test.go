@@ -296,6 +296,40 @@ func ExampleClient_Transact_uniqueIndex() {
 	// <nil>
 }
 
+// An order takes two pears from the stock. Concurrent orders do not conflict, and the stock never falls below 0.
+func ExampleTx_Increment() {
+	c, err := client.Dial("127.0.0.1:50051", client.Options{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	shop := client.Tag("acme")
+	stock, err := client.MakeKey(shop, "stock", "pear")
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := c.Put(context.Background(), stock, []byte("3")); err != nil {
+		log.Fatal(err)
+	}
+
+	for _, number := range []int{42, 43} {
+		order, err := client.MakeKey(shop, "order", number)
+		if err != nil {
+			log.Fatal(err)
+		}
+		err = c.Transact(context.Background(), func(tx *client.Tx) error {
+			tx.Put(order, []byte("2 pears"))
+			tx.Increment(client.IncrementRequest{Key: stock, Delta: -2, Min: new(int64(0))})
+			return nil
+		})
+		fmt.Println(order, err == nil, errors.Is(err, client.ErrOutOfBounds))
+	}
+	// Output:
+	// {acme}/order/=b42 true false
+	// {acme}/order/=b43 false true
+}
+
 // One process at a time is the leader. If it dies, another one takes over when its
 // lease has ended.
 func ExampleClient_Lease() {

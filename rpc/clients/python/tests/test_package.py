@@ -1,12 +1,13 @@
+import inspect
 import re
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from pairdb import AsyncClient, Client, Entry, Lease, Mirror
+from pairdb import AsyncClient, Client, Entry, Lease, Mirror, Transaction
 from pairdb.testing import Cluster
 
 README = (Path(__file__).parent.parent / "README.md").read_text()
@@ -14,7 +15,7 @@ BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README)
 
 
 @pytest.mark.parametrize(
-    "code", BLOCKS, ids=["tour", "transact", "mixed_reads", "service", "asyncio", "codec", "tests"]
+    "code", BLOCKS, ids=["tour", "transact", "mixed_reads", "parts", "service", "asyncio", "codec", "tests"]
 )
 def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsys: pytest.CaptureFixture[str]) -> None:
     """Each block prints what the comments of its print calls say."""
@@ -24,6 +25,21 @@ def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsy
     names = {"cluster": pairdb_cluster, "client": pairdb_client}
     exec(code.replace("127.0.0.1:50080", pairdb_cluster.addresses["http"]), names)
     assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", code)
+
+
+def test_readme_has_each_method_with_its_options() -> None:
+    methods: dict[str, Any] = {"Client": Client}
+    for prefix, cls in {"": Client, "tx.": Transaction}.items():
+        methods |= {prefix + name: getattr(cls, name) for name in dir(cls) if not name.startswith("_")}
+    rows = [line.split("|") for line in README.splitlines() if line.startswith("| `")]
+    documented = {
+        name: set(re.findall(r"\w+", f"{arguments} {options}")) - {"timeout"}
+        for _, calls, _, options, _ in rows
+        for name, arguments in re.findall(r"`([\w.]+)\((.*?)\)`", calls)
+    }
+    assert documented == {
+        name: inspect.signature(method).parameters.keys() - {"self", "timeout"} for name, method in methods.items()
+    }
 
 
 def test_plugin_imports_cheaply() -> None:

@@ -4,11 +4,13 @@ import { readFileSync, writeFileSync } from "node:fs";
 import test from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
+import { FIELDS } from "../src/arguments.js";
+import { Client } from "../src/index.js";
 import { cluster } from "./support.js";
 
 // check.sh extracts the README's examples, so that they are checked and compiled with everything else.
 const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8");
-const [tour = "", service = ""] = [1, 3].map((n) => read(`../../test/readme/${n}.ts`));
+const [tour = "", service = ""] = [1, 4].map((n) => read(`../../test/readme/${n}.ts`));
 
 /** Runs an example, which must end by itself and without warnings, and returns its output. */
 async function run(example: number, more = ""): Promise<string> {
@@ -29,6 +31,34 @@ test("a run with mixed reads does not commit", async () => {
   assert.equal(await run(2), "[ 160, 100 ] 100\n");
 });
 
+test("an order has a key from parts, and takes from the stock", async () => {
+  assert.equal(await run(3), "3\n{acme}/order/=b42 42n\n");
+});
+
+test("the table has each method with its options", () => {
+  const rows = read("../../README.md")
+    .split("\n")
+    .filter((line) => line.startsWith("| `"));
+  const fields: Record<string, object> = FIELDS;
+  const shared: Record<string, object> = {
+    "new Client": FIELDS.client,
+    update: FIELDS.transact,
+    getMany: FIELDS.get,
+    deleteRange: FIELDS.deleteMany,
+    "tx.range": FIELDS["key range"],
+    "tx.put": FIELDS.expiry,
+    "tx.increment": FIELDS.counter,
+  };
+  const named = (names: string[]) =>
+    names.filter((name) => !["constructor", "timeout", "signal"].includes(name)).sort();
+
+  for (const method of named([...Object.getOwnPropertyNames(Client.prototype), ...Object.keys(shared)])) {
+    const options = rows.find((row) => row.includes(`\`${method}(`))?.split("|")[3];
+    assert.ok(options, `the table lacks ${method}`);
+    assert.deepEqual(named(options.match(/\w+/g) ?? []), named(Object.keys(shared[method] ?? fields[method] ?? {})));
+  }
+});
+
 test("the service works, in at most 25 lines", async () => {
   assert.ok(service.trimEnd().split("\n").length <= 25);
   const use = `
@@ -39,13 +69,13 @@ test("the service works, in at most 25 lines", async () => {
     while (!config.has("config/closed")) await sleep(5);
     await placeOrder("ada", "4", "pear").catch((error) => console.log(error.message));
     await lead(async (token) => (console.log(typeof token), db.close())).catch((error) => console.log(error.reason));`;
-  assert.equal(await run(3, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
+  assert.equal(await run(4, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
 });
 
 test("the codec validates and converts", async () => {
-  assert.equal(await run(4), "1815\n");
+  assert.equal(await run(5), "1815\n");
 });
 
 test("the test passes", async () => {
-  assert.match(await run(5), /pass 1/);
+  assert.match(await run(6), /pass 1/);
 });
