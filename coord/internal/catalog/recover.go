@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -17,6 +18,22 @@ import (
 // A store that is not the cluster's becomes the cluster's, which fences the former store.
 // If plan is true, Recover only reports what would be done.
 func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
+	// The coordinators of a store that was founded again keep changing its topology, as they try to add the nodes.
+	for attempt := 1; ; attempt++ {
+		result, err := c.recoverOnce(ctx, nodes, plan)
+		if !errors.Is(err, errStoreChanged) || attempt == maxRecoveries {
+			return result, err
+		}
+	}
+}
+
+// maxRecoveries limits the attempts of Recover.
+const maxRecoveries = 3
+
+// errStoreChanged means that a recovery has stored nothing, because the store's topology is no longer the one it read.
+var errStoreChanged = errors.New("the metadata store has changed during the recovery")
+
+func (c *Catalog) recoverOnce(ctx context.Context, nodes []coord.StorageNode, plan bool) (coord.Recovery, error) {
 	k, epoch, err := c.copies.survey(ctx, nodes)
 	if err != nil {
 		return coord.Recovery{}, err
@@ -69,7 +86,10 @@ func (c *Catalog) Recover(ctx context.Context, nodes []coord.StorageNode, plan b
 		return result, nil
 	}
 
-	if _, err := c.restore(ctx, restoration, &stored); err != nil {
+	switch _, err := c.restore(ctx, restoration, &stored); {
+	case errors.Is(err, coord.ErrMigrationConflict):
+		return coord.Recovery{}, fmt.Errorf("%w: %w", errStoreChanged, err)
+	case err != nil:
 		return coord.Recovery{}, err
 	}
 	// The restored store is compared with all members, as those that the operator did not name may have newer data.
