@@ -300,7 +300,8 @@ func TestRebalance_AbsentNodeIsNoMemberOfAnEmptyCluster(t *testing.T) {
 }
 
 func TestRebalance_RemovalWaitsForTheNodesThatGainRanges(t *testing.T) {
-	runFilled(t, cluster.Config{Nodes: 4}, func(f filled) {
+	// With groups, n2 would have all of the few keys already.
+	runFilled(t, cluster.Config{Nodes: 4, WithoutGroups: true}, func(f filled) {
 		f.n2.Crash()
 		m := f.Remove(f.n1, coord.Removal{})
 		f.wantStuck(m, coord.MigrationPending)
