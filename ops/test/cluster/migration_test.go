@@ -85,9 +85,10 @@ func TestRebalance_MigrationSurvivesItsCoordinator(t *testing.T) {
 	}}.run(t)
 }
 
-// With this latency, the resize ends before the next poll of the nodes tells c2 about the tenant.
+// With this latency and this ring, the resize ends before the next poll of the nodes tells c2 about the tenant.
 var resizeReachesCachedTenants = scenario{
-	cluster.Config{ReplicationFactor: 1, Latency: time.Millisecond, Options: withoutHealing}, func(c *cluster.Cluster) {
+	cluster.Config{ReplicationFactor: 1, Latency: time.Millisecond, Options: withoutHealing, WithoutGroups: true},
+	func(c *cluster.Cluster) {
 		ctx := c.Context()
 		c2 := c.Coordinators[1].Engine()
 		keys := c.Fill("k", 10, "old")

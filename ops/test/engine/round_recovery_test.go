@@ -216,8 +216,8 @@ var roundRecoveryScenarios = []scenario{
 		}))
 		expect(w, "rounds", w.a.stats().Attempts, 1)
 	}},
-	readsHalfAccepted("n1", mutant.CopiesAlone, mutant.RecoversOneKey, mutant.ReleasesAtAccept),
-	readsHalfAccepted("n2"), readsHalfAccepted("n3"),
+	readsHalfAccepted("n1"), readsHalfAccepted("n2"),
+	readsHalfAccepted("n3", mutant.CopiesAlone, mutant.RecoversOneKey, mutant.ReleasesAtAccept),
 	overrulesHalfAccepted("n1", mutant.RecoveryTrustsMajority),
 	overrulesHalfAccepted("n2"), overrulesHalfAccepted("n3"),
 	{"what one node has accepted stays whole after a loss of power", finds(mutant.PromiseNotStored), func(w *world) {
