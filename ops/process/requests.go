@@ -33,7 +33,7 @@ func (l *requestLog) observe(c *entry.Call) {
 	fault := isFault(c.Code) && !errors.Is(c.Err, coord.ErrShuttingDown)
 	if fault || c.Took >= console.SlowRequest {
 		l.recent.Add(console.Request{
-			At: time.Now(), Operation: c.Method.Operation, Tenant: c.Tenant, Key: c.Key,
+			At: time.Now(), Operation: operation, Tenant: c.Tenant, Key: c.Key,
 			Code: c.Code.String(), Took: c.Took, Err: c.Err,
 		})
 	}

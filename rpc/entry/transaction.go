@@ -78,6 +78,11 @@ func (g *Gate) StartTransaction(ctx context.Context, o *Operation, t *Transactio
 	o.transaction = t
 	t.log = transactionLog{operation: o}
 	defer panics.Handle(o.abort)
+
+	o.Key = clip(t.firstKey(), coord.MaxKeyBytes)
+	if request := o.request(); request.Method == Transact { // Another kind of request may run several at once.
+		request.Key = o.Key
+	}
 	o.sample(ctx, t.Traceparent, coord.Quorum)
 	t.Trace = o.Trace
 
@@ -166,6 +171,20 @@ func (g *Gate) transact(
 		}
 	}
 	return result, responseError(result.Response, result.Duplicate)
+}
+
+// firstKey returns the name by which logs and traces know a transaction: its first key, or its range's prefix.
+// It prefers a key that may be written, because those are the ones for which transactions wait.
+func (t *Transaction) firstKey() string {
+	switch {
+	case len(t.Writes) > 0:
+		return t.Writes[0]
+	case len(t.Reads) > 0:
+		return t.Reads[0]
+	case len(t.Ranges) > 0:
+		return t.Ranges[0].CommonPrefix()
+	}
+	return ""
 }
 
 // demand returns what a transaction with a number of distinct keys asks of the tenant's limits.

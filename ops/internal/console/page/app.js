@@ -126,23 +126,27 @@ function showCoordinators(coordinators) {
 function showTenants(tenants) {
   const table = $('tenants');
   once(offerTenants, tenants.map((t) => t.id).sort());
-  const focused = table.contains(document.activeElement) && document.activeElement.textContent;
+  const controlName = (control) => `${control.tagName} ${control.closest('tr').dataset.tenant}`;
+  const focused = table.tBodies[0].contains(document.activeElement) && controlName(document.activeElement);
   const name = (tenant) => (session.grants.some((g) => g.tenant === tenant || g.tenant === '*')
     ? element('a', { href: link('data', { tenant }) }, tenant) : tenant);
+  const editable = (t) => (session.manages
+    ? element('button', { class: 'cell', 'aria-label': `${limits(t.limits)}: edit ${t.id}` }, limits(t.limits))
+    : limits(t.limits));
   tenants.sort((a, b) => (b.reads + b.writes) - (a.reads + a.writes) || a.id.localeCompare(b.id));
   table.tBodies[0].replaceChildren(...tenants.map((t) => row(table, [
     name(t.id), ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)),
     t.replication_factor || '–', t.partition_by || '–', number(t.reads), number(t.writes),
     [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''],
     [[t.frozen && 'frozen', t.audit && 'audit'].filter(Boolean).join(', ') || '–', t.frozen ? 'warn' : ''],
-    t.replication_factor ? limits(t.limits) : '–'])));
+    t.replication_factor ? editable(t) : '–'], { 'data-tenant': t.id })));
   if (!tenants.length) {
     table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));
   }
   if (tenants.length >= maxTenants) {
     table.tBodies[0].append(line(table, 'for all tenants: coordinator tenant list', 'dim'));
   }
-  [...table.querySelectorAll('a')].find((a) => a.textContent === focused)?.focus({ preventScroll: true });
+  [...table.querySelectorAll('a, button')].find((c) => controlName(c) === focused)?.focus({ preventScroll: true });
 }
 
 function showRejections(rejections) {

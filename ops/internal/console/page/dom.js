@@ -75,6 +75,6 @@ export const moment = (millis) =>
 export const timeLeft = (millis) => (millis ? duration(Math.max((millis - Date.now()) / 1000, 1)) : '–');
 
 export const limits = (l) => [
-  l.operations > 0 && `${number(l.operations)} requests/s`, l.bytes > 0 && `${bytes(l.bytes)}/s`,
+  l.operations > 0 && `${number(l.operations)} operations/s`, l.bytes > 0 && `${bytes(l.bytes)}/s`,
   l.concurrency > 0 && `${number(l.concurrency)} at once`, l.stored > 0 && `${bytes(l.stored)} stored`,
 ].filter(Boolean).join(', ') || 'none';

@@ -86,4 +86,13 @@ onSubmit($('freeze-tenant'), $('freeze-error'), async ({ tenant, frozen }) => {
   }
 });
 
+// A click on a tenant's row, or on its button, opens that tenant's forms. The row's link leads to the keys instead.
+$('tenants').addEventListener('click', ({ target }) => {
+  const tenant = target.closest('tr:has(button)')?.dataset.tenant;
+  if (tenant === undefined || target.closest('a') || !getSelection().isCollapsed) return;
+  chooser.elements.tenant.value = tenant;
+  $('freeze-tenant').elements.tenant.value = tenant;
+  chooser.requestSubmit();
+});
+
 $('keep-limits').addEventListener('click', () => edit());

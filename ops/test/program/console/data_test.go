@@ -186,7 +186,14 @@ storage { embedded = 3 }
 	tabTo(t, ctx, "#limit-tenant [name=stored_bytes]", "\r")
 	says(t, ctx, "#limit-error", "has changed")
 
-	tabTo(t, ctx, "#freeze-tenant [name=tenant]", "bank2\tf\t\r")
+	// A tenant's row opens its forms.
+	tabTo(t, ctx, "#tenants [data-tenant=shop] button", "\r")
+	says(t, ctx, "#limited", "of shop")
+	says(t, ctx, "#limit-tenant", "operations per second")
+	evaluate[any](t, ctx, `document.querySelector('#tenants [data-tenant=bank2] td.n').click() ?? true`)
+	says(t, ctx, "#limited", "of bank2")
+
+	tabTo(t, ctx, "#freeze-tenant [name=frozen]", "f\t\r")
 	says(t, ctx, "#tenants tr:has([href$=bank2])", "frozen")
 	says(t, ctx, "#notice", "bank2 is frozen")
 	tabTo(t, ctx, "#freeze-tenant [name=frozen]", "u\t\r")

@@ -1,11 +1,41 @@
 package console
 
 import (
+	"net/http"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
 )
+
+func TestFailedRequestsHaveAKeyOrAName(t *testing.T) {
+	grpc := freeAddress(t)
+	ops := freeAddress(t)
+	api := freeAddress(t)
+	start(t, "-dev", "-listen", grpc, "-ops-listen", ops, "-http-listen", api, "-redis-listen", "127.0.0.1:0")
+	ctx := browse(t, "http://"+ops+"/", 1280, 800, "light")
+	allIsWell(t, ctx)
+	post := func(url, body string) {
+		t.Helper()
+		response, err := http.Post(url, "application/json", strings.NewReader(body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+	}
+	post("http://"+ops+"/dev/nodes/storage-1/stop", "")
+	post("http://"+ops+"/dev/nodes/storage-2/stop", "")
+	do(t, ctx, view("diagnosis"))
+
+	post("http://"+api+"/v1/tenants/default/transactions",
+		`{"then": [{"kind": "read", "key": "price"}, {"kind": "write", "key": "order/17", "text": "1"}]}`)
+	says(t, ctx, "#requests", "order/17")
+	if err := exec.Command(binary, "backup", "-addr", grpc, "-out", "-", "-timeout", "2s").Run(); err == nil {
+		t.Error("a backup succeeds without a quorum")
+	}
+	says(t, ctx, "#requests", "BeginBackup")
+}
 
 func TestButtonStopsAndStartsANode(t *testing.T) {
 	grpc := freeAddress(t)
