@@ -21,7 +21,7 @@ type OwnNode struct {
 	Memory int64       // Memory is the budget of the whole process in bytes. With 0, the cgroup or the machine decides.
 }
 
-// ownNode sets c.OwnNode to the block that the flag -storage-node chooses.
+// ownNode sets c.OwnNode to the block that the flag -storage-node chooses, and names the process after that block.
 func (d *decoder) ownNode(c *Config, f Flags) {
 	id := f.StorageNode
 	report := func(summary, detail string, a ...any) {
@@ -56,6 +56,10 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 		c.Warnings = append(c.Warnings,
 			`metadata "sqlite" serves one coordinator only: if other machines run this file too, `+
 				`use metadata "postgres"`)
+	}
+	if c.NodeID == coord.AutoNodeID {
+		// The lowest free id would depend on the order of the starts, and give one machine two unrelated names.
+		c.NodeID = id
 	}
 	c.StorageNodes[at].Zone = c.Engine.Zone
 	n := &OwnNode{StorageNode: c.StorageNodes[at], Memory: f.Memory}

@@ -21,11 +21,17 @@ storage_node ".." { address = "localhost:7003" }
 func TestStorageNodeFlagChoosesABlock(t *testing.T) {
 	for id, listen := range map[string]string{"ip": "10.0.0.1:7000", "name": ":7001", "local": "localhost:7002"} {
 		c := mustParse(t, Source{Flags: Flags{StorageNode: id}}, "zone = \"z\"\n"+ownNodes+ownTLS)
-		if n := c.OwnNode; n.ID != id || n.Listen != listen || n.Zone != "z" || c.NodeID != coord.AutoNodeID {
+		if n := c.OwnNode; n.ID != id || n.Listen != listen || n.Zone != "z" || c.NodeID != id {
 			t.Errorf("%s: coordinator %s has %+v", id, c.NodeID, n)
 		}
 		if tls := c.OwnNode.TLS; tls.Cert != "c" || tls.CA != "a" || !slices.Equal(tls.Names, []string{"coordinator"}) {
 			t.Errorf("%s serves with %+v", id, tls)
+		}
+	}
+	for configured, want := range map[string]string{"auto": "ip", "first": "first"} {
+		c := mustParse(t, Source{Flags: Flags{StorageNode: "ip"}}, `node_id = "`+configured+"\"\n"+ownNodes+ownTLS)
+		if c.NodeID != want {
+			t.Errorf("with node_id %q, the coordinator is %q, want %q", configured, c.NodeID, want)
 		}
 	}
 	if c := mustParse(t, Source{}, ownNodes); c.OwnNode != nil {

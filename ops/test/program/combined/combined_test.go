@@ -52,6 +52,9 @@ func TestLifeOfACluster(t *testing.T) {
 	}
 	expectCart(b)
 	checkMetrics(b)
+	if status := b.Run("status"); !strings.Contains(status, "As storage-2 sees it") {
+		t.Errorf("the coordinator lacks the name of its storage node:\n%s", status)
+	}
 	// Each coordinator has a connection for unary calls. Only the other two have connections for their two streams.
 	harness.Eventually(t, harness.StartTimeout, func() error {
 		_, page := harness.HTTPGet(t, "http://"+b.Ops+"/metrics")

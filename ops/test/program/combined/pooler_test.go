@@ -26,8 +26,8 @@ func TestClusterBehindAPooler(t *testing.T) {
 	c.Nodes[2].Start()
 	load.Check(all)
 	c.AwaitCaughtUp(time.Minute)
-	if said := c.Nodes[2].Output(); strings.Contains(said, "coordinator-4") {
-		t.Errorf("the restart took another id:\n%s", said)
+	if said := c.Nodes[2].Output(); strings.Contains(said, "is held by") {
+		t.Errorf("the restart waited for its id:\n%s", said)
 	}
 
 	t.Log("Every coordinator obeys a deletion that has returned.")
