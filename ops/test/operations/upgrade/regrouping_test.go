@@ -18,7 +18,7 @@ func TestUpgradeAndRegrouping(t *testing.T) {
 	if *oldProgram == "" {
 		t.Skip("needs -upgrade.old")
 	}
-	c := harness.StartCluster(t, harness.Shape{Combined: 6, Pool: 2, NoTLS: true, NoTokens: true, Program: *oldProgram})
+	c := harness.StartCluster(t, harness.Shape{Combined: 6, Pool: 2, Program: *oldProgram})
 	if strings.Contains(c.Run("node", "list"), "group-") {
 		t.Skip("needs an old program that forms no groups")
 	}

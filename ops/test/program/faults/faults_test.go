@@ -114,6 +114,7 @@ func TestFaults(t *testing.T) {
 			if interrupted.Err() == nil {
 				total.add(r)
 				r.judge()
+				total.countCommits(r)
 				if partitioned() {
 					r.judgeBackups(total)
 				}
@@ -130,6 +131,9 @@ func TestFaults(t *testing.T) {
 	}
 	if partitioned() && interrupted.Err() == nil && total.lacksIncrementalBackup() {
 		t.Error("no incremental backup has succeeded under faults")
+	}
+	if partitioned() && interrupted.Err() == nil && min(total.inOneRound, total.withLocks) == 0 {
+		t.Error("the run lacks one of the two kinds of commit")
 	}
 	if *faultsQuick && total.slow > 0 {
 		t.Errorf("%d operations took more than %v although everything that they needed was available",

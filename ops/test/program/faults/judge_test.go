@@ -130,7 +130,7 @@ func newRound(t *testing.T, faults []fault, seed uint64) *round {
 	}
 	if shapeOf(seed).ReplicationFactor == 1 {
 		if len(others) == 0 {
-			t.Skip("each of the faults would destroy the only replica")
+			t.Fatal("each of the chosen faults would destroy the only replica of this seed: add another fault")
 		}
 		faults = others
 	}

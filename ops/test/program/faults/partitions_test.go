@@ -17,7 +17,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-// partitioned reports whether the cluster has five machines, a tenant for each partition rule, and a backup job.
+// partitioned reports whether the cluster has seven machines, a tenant for each partition rule, and a backup job.
 func partitioned() bool { return *faultsShape == "partitioned" }
 
 // rules are the partition rules. The seed selects that of the tenant "default", which gets most of the load.
@@ -31,17 +31,19 @@ type neighbour struct {
 	first     time.Time // first is when the first transfer was acknowledged.
 }
 
+// addNeighbours creates a tenant with three replicas, and one with five.
 func (r *round) addNeighbours() {
 	for _, rule := range rules {
 		if rule != r.placement.Rule {
 			id := fmt.Sprint("by-", rule)
-			r.cluster.Run("tenant", "create", id, "-rf", "3", "-partition-by", rule.String())
+			replicas := []string{"3", "5"}[len(r.neighbours)]
+			r.cluster.Run("tenant", "create", id, "-rf", replicas, "-partition-by", rule.String())
 			c := r.cluster.All().Client(client.Options{Tenant: id})
 			r.neighbours = append(r.neighbours, &neighbour{id: id, client: c})
 		}
 	}
 	if r.placement.Rule == ring.ByTenant {
-		r.pad("by-key") // The records of "default" are on only three of the five machines.
+		r.pad("by-key") // The records of "default" are on only some of the machines.
 	}
 }
 

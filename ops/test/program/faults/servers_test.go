@@ -35,7 +35,7 @@ func (r role) has(other role) bool { return r&other != 0 }
 // shapes are the clusters that TestFaults can disturb. Maintenance is quick, so that it takes place within a round.
 var shapes = map[string]harness.Shape{
 	"deployed":    {HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
-	"partitioned": {Combined: 5, HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
+	"partitioned": {Combined: 7, HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
 	"wide":        {HTTP: true, RedisPort: true, Config: harness.QuickMaintenance + harness.QuickRing},
 	"separate": {
 		Coordinators: 2, Nodes: 3, Join: true, Idempotency: "redis", Pool: 2, HTTP: true, RedisPort: true,
@@ -49,6 +49,7 @@ func shapeOf(seed uint64) harness.Shape {
 	switch *faultsShape {
 	case "partitioned":
 		shape.PartitionBy = rules[seed%uint64(len(rules))]
+		shape.ReplicationFactor = [...]int{3, 3, 5, 3, 5}[seed%5]
 	case "wide":
 		shape.Combined = 7 + int(seed/2%2)
 		shape.ReplicationFactor = [...]int{4, 3, 1, 5, 2}[seed%5]

@@ -12,6 +12,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 )
 
@@ -26,6 +27,9 @@ type tally struct {
 	kinds        map[string][]failure // kinds has all failures, by verdict and kind.
 
 	backups map[string]int // backups counts those that began under faults and succeeded, by level.
+
+	// These count commits by their kind. They are too low, because a process forgets its counts when it restarts.
+	inOneRound, withLocks int
 }
 
 func newTally() *tally {
@@ -82,6 +86,21 @@ func (t *tally) add(r *round) {
 		if took > slowAfter {
 			t.slow++
 			r.t.Logf("slow operation: %s", r.describe(f))
+		}
+	}
+}
+
+// countCommits adds the transactions that the coordinators have committed since their last start.
+func (t *tally) countCommits(r *round) {
+	for _, s := range r.coordinators() {
+		for path := range coord.CommitPaths {
+			name := fmt.Sprintf("coordinator_transaction_paths_total{path=%q}", coord.CommitPath(path))
+			count := int(harness.Metric(r.t, s.Process, name))
+			if coord.CommitPath(path) == coord.PathOneRound {
+				t.inOneRound += count
+			} else {
+				t.withLocks += count
+			}
 		}
 	}
 }
@@ -146,6 +165,8 @@ func (t *tally) table(faults []fault) string {
 	fmt.Fprintf(&text, "%d operations, %d failed, %d of them avoidable: all that they needed was available",
 		t.operations, t.failed, t.avoidable)
 	fmt.Fprintf(&text, "\n%d other failures were conditional writes that a plain write left in doubt", t.overtaken)
+	fmt.Fprintf(&text, "\nat least %d transactions committed in one round, and %d with locks",
+		t.inOneRound, t.withLocks)
 	for _, level := range slices.Sorted(maps.Keys(t.backups)) {
 		fmt.Fprintf(&text, "\n%d %s backups were made under faults, and restored", t.backups[level], level)
 	}
