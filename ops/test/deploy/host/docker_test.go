@@ -24,9 +24,10 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// section returns the text under a heading of deploy.md.
+// section returns the text under a heading of other-deployments.md.
 func section(t *testing.T, heading string) string {
-	return find(t, read(t, "../../../docs/operations/deploy.md"), `(?s)# `+heading+`\n(.*?)(?:\n#|\z)`)
+	page := read(t, "../../../docs/operations/other-deployments.md")
+	return find(t, page, `(?s)# `+heading+`\n(.*?)(?:\n#|\z)`)
 }
 
 // runArguments returns what the first "docker run" in a text passes to the program.

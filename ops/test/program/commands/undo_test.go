@@ -148,7 +148,7 @@ func TestUndoAsDocumented(t *testing.T) {
 	to := s.backUp()
 	put("1 pear", "cart/bob")
 
-	page, err := os.ReadFile("../../../docs/operations/backup.md")
+	page, err := os.ReadFile("../../../docs/operations/undo.md")
 	must.Succeed(t, err)
 	text := strings.NewReplacer("s3://backups/pairdb/ -identity key.txt", s.store,
 		"2026-03-01T12:00:00Z", from, "2026-03-01T12:20:00Z", to).Replace(string(page))

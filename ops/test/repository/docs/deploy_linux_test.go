@@ -19,11 +19,13 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// deploySection returns the lines of code under a heading of deploy.md.
+// deploySection returns the lines of code under a heading of deploy.md or other-deployments.md.
 func deploySection(t *testing.T, heading string) (lines []string) {
-	_, section, found := strings.Cut(readText(t, "../../../docs/operations/deploy.md"), "## "+heading+"\n")
+	const dir = "../../../docs/operations/"
+	pages := readText(t, dir+"deploy.md") + readText(t, dir+"other-deployments.md")
+	_, section, found := strings.Cut(pages, "## "+heading+"\n")
 	if !found {
-		t.Fatalf("deploy.md has no section %q", heading)
+		t.Fatalf("neither page has a section %q", heading)
 	}
 	section, _, _ = strings.Cut(section, "\n#")
 	for line := range strings.SplitSeq(section, "\n") {

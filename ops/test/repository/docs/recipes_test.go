@@ -10,28 +10,30 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// Each recipe shows the tested Python file that it links to, apart from the file's docstring.
+// Each recipe shows the tested Python file that it links to, apart from the file's docstring, and no other Python.
 func TestRecipesShowTheirTestedCode(t *testing.T) {
 	const dir = "../../../docs/recipes"
-	page, err := os.ReadFile(filepath.Join(dir, "README.md"))
-	must.Succeed(t, err)
 	link := regexp.MustCompile(`\]\((python/[a-z]+\.py)\)`)
 
 	recipes := 0
-	for section := range strings.SplitSeq(string(page), "\n## ") {
-		match := link.FindStringSubmatch(section)
-		if match == nil {
-			continue
+	for _, name := range must.Value(filepath.Glob(filepath.Join(dir, "*.md")))(t) {
+		page := string(must.Value(os.ReadFile(name))(t))
+		if match := link.FindStringSubmatch(page); match != nil {
+			recipes++
+			file := string(must.Value(os.ReadFile(filepath.Join(dir, match[1])))(t))
+			_, code, _ := strings.Cut(file, "\"\"\"\n\n")
+			before, after, found := strings.Cut(page, "```python\n"+code+"```\n")
+			if !found {
+				t.Errorf("%s differs from %s, and should show:\n%s", name, match[1], code)
+				continue
+			}
+			page = before + after
 		}
-		recipes++
-		file, err := os.ReadFile(filepath.Join(dir, match[1]))
-		must.Succeed(t, err)
-		_, code, _ := strings.Cut(string(file), "\"\"\"\n\n")
-		if !strings.Contains(section, "```python\n"+code+"```\n") {
-			t.Errorf("the page differs from %s, and should show:\n%s", match[1], code)
+		if strings.Contains(page, "```python") {
+			t.Errorf("%s has a block of Python that no test runs", name)
 		}
 	}
-	if blocks := strings.Count(string(page), "```python"); blocks != recipes || recipes == 0 {
-		t.Errorf("the page has %d blocks of Python for %d tested files", blocks, recipes)
+	if recipes == 0 {
+		t.Error("no page links to a Python file")
 	}
 }
