@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/pairdb/coordinator/coord"
 )
 
 const (
