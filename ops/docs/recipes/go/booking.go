@@ -3,8 +3,8 @@ package recipes
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/pairdb/coordinator/rpc/client"
 )
@@ -19,18 +19,19 @@ type Booking struct {
 // Book stores a booking unless another one overlaps, and reports whether the booking has the room.
 // After an error, the call can be repeated.
 func Book(ctx context.Context, db *client.Client, room string, b Booking) (booked bool, _ error) {
-	if strings.Contains(room, "/") || b.Start < 0 || b.End <= b.Start || b.End >= 1e12 {
-		return false, fmt.Errorf("got %q and %v, want a room without a slash, and a start before the end", room, b)
+	if b.End <= b.Start {
+		return false, fmt.Errorf("got %v, want a start before the end", b)
 	}
-	value, err := json.Marshal(b)
-	if err != nil {
+	prefix, prefixErr := client.KeyPrefix("booking", room)
+	start, startErr := client.MakeKey("booking", room, b.Start+1)
+	key, keyErr := client.MakeKey("booking", room, b.End)
+	if err := errors.Join(prefixErr, startErr, keyErr); err != nil {
 		return false, err
 	}
-	prefix := "booking/" + room + "/"
-	key := func(end int64) string { return fmt.Sprintf("%s%012d", prefix, end) }
-	err = db.Transact(ctx, func(tx *client.Tx) error {
+
+	err := db.Transact(ctx, func(tx *client.Tx) error {
 		// If any booking overlaps, then the first one that ends after the start does.
-		found, err := tx.List(client.Range{Prefix: prefix, Start: key(b.Start + 1), Limit: 1})
+		found, err := tx.List(client.Range{Prefix: prefix, Start: start, Limit: 1})
 		if err != nil {
 			return err
 		}
@@ -44,9 +45,8 @@ func Book(ctx context.Context, db *client.Client, room string, b Booking) (booke
 				return nil
 			}
 		}
-		tx.Put(key(b.End), value)
 		booked = true
-		return nil
+		return putJSON(tx, key, b)
 	})
 	return booked && err == nil, err
 }

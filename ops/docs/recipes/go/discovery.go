@@ -6,16 +6,18 @@ import (
 	"log"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
 // Register announces an instance until ctx ends. If the process dies, the announcement expires after ttl.
-// The name of the service must not contain a slash.
-func Register(ctx context.Context, db *client.Client, service, address string, ttl time.Duration) {
-	key := "service/" + service + "/" + address
+// Register fails only if the service and the address make no valid key.
+func Register(ctx context.Context, db *client.Client, service, address string, ttl time.Duration) error {
+	key, err := client.MakeKey("service", service, address)
+	if err != nil {
+		return err
+	}
 	ticker := time.NewTicker(ttl / 3)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
@@ -33,12 +35,17 @@ func Register(ctx context.Context, db *client.Client, service, address string, t
 	attempt, cancel := context.WithTimeout(context.WithoutCancel(ctx), ttl/3)
 	defer cancel()
 	_ = db.Delete(attempt, key) // If the deletion fails, the key expires.
+	return nil
 }
 
 // Discover yields the sorted addresses of a service: at once, and after each change. An error ends the iteration.
 func Discover(ctx context.Context, db *client.Client, service string) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
-		prefix := "service/" + service + "/"
+		prefix, err := client.KeyPrefix("service", service)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
 		live := map[string]bool{}
 		first := true
 		var last []string
@@ -51,7 +58,12 @@ func Discover(ctx context.Context, db *client.Client, service string) iter.Seq2[
 				clear(live)
 			}
 			for _, change := range update.Changes {
-				if address := strings.TrimPrefix(change.Key, prefix); change.Deleted {
+				address, err := lastPart(change.Key)
+				if err != nil {
+					yield(nil, err)
+					return
+				}
+				if change.Deleted {
 					delete(live, address)
 				} else {
 					live[address] = true

@@ -17,75 +17,77 @@ type User struct {
 
 // SaveUser creates or replaces a user. After an error, the call can be repeated.
 func SaveUser(ctx context.Context, db *client.Client, id string, user User) error {
-	value, err := json.Marshal(user)
-	if err != nil {
+	key, keyErr := client.MakeKey("user", id)
+	entry, entryErr := client.MakeKey("user-by-city", user.City, id)
+	if err := errors.Join(keyErr, entryErr); err != nil {
 		return err
 	}
 	return db.Transact(ctx, func(tx *client.Tx) error {
-		if err := unindex(tx, id); err != nil {
+		if err := unindex(tx, key, id); err != nil {
 			return err
 		}
-		tx.Put("user/"+id, value)
-		tx.Put(cityPrefix(user.City)+id, nil)
-		return nil
+		tx.Put(entry, nil)
+		return putJSON(tx, key, user)
 	})
 }
 
 // DeleteUser deletes a user. After an error, the call can be repeated.
 func DeleteUser(ctx context.Context, db *client.Client, id string) error {
+	key, err := client.MakeKey("user", id)
+	if err != nil {
+		return err
+	}
 	return db.Transact(ctx, func(tx *client.Tx) error {
-		if err := unindex(tx, id); err != nil {
+		if err := unindex(tx, key, id); err != nil {
 			return err
 		}
-		tx.Delete("user/" + id)
+		tx.Delete(key)
 		return nil
 	})
 }
 
 // UsersIn returns the users of a city by their ids.
 func UsersIn(ctx context.Context, db *client.Client, city string) (map[string]User, error) {
-	prefix := cityPrefix(city)
+	prefix, err := client.KeyPrefix("user-by-city", city)
+	if err != nil {
+		return nil, err
+	}
 	var keys []string
-	for key, err := range db.Keys(ctx, prefix) {
+	for entry, err := range db.Keys(ctx, prefix) {
 		if err != nil {
 			return nil, err
 		}
-		keys = append(keys, "user/"+strings.TrimPrefix(key, prefix))
+		keys = append(keys, "user/"+strings.TrimPrefix(entry, prefix)) // A part looks the same in every key.
 	}
 	values, err := db.GetMany(ctx, keys)
 	if err != nil {
 		return nil, err
 	}
+
 	users := map[string]User{}
 	for key, value := range values {
 		var user User
-		if err := json.Unmarshal(value, &user); err != nil {
+		id, err := lastPart(key)
+		if err := errors.Join(err, json.Unmarshal(value, &user)); err != nil {
 			return nil, err
 		}
 		if user.City == city { // The user may have moved since the listing.
-			users[strings.TrimPrefix(key, "user/")] = user
+			users[id] = user
 		}
 	}
 	return users, nil
 }
 
-// unindex deletes the index entry of the stored user.
-func unindex(tx *client.Tx, id string) error {
-	value, err := tx.Get("user/" + id)
-	if errors.Is(err, client.ErrKeyNotFound) {
-		return nil
-	} else if err != nil {
+// unindex deletes the index entry of the user that is stored under key.
+func unindex(tx *client.Tx, key, id string) error {
+	var old *User
+	if err := getJSON(tx, key, &old); err != nil || old == nil {
 		return err
 	}
-	var old User
-	if err := json.Unmarshal(value, &old); err != nil {
+	entry, err := client.MakeKey("user-by-city", old.City, id)
+	if err != nil {
 		return err
 	}
-	tx.Delete(cityPrefix(old.City) + id)
+	tx.Delete(entry)
 	return nil
-}
-
-// cityPrefix escapes slashes, so that the prefix of "Biel" does not match "Biel/Bienne".
-func cityPrefix(city string) string {
-	return "user-by-city/" + strings.NewReplacer("%", "%25", "/", "%2F").Replace(city) + "/"
 }

@@ -2,7 +2,6 @@ package recipes
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"strconv"
 	"time"
@@ -24,9 +23,12 @@ type progress struct {
 	Claims map[string]float64 `json:"claims"`
 }
 
-// Enqueue adds a job at the end of a queue, whose name must not contain a slash.
+// Enqueue adds a job at the end of a queue.
 func Enqueue(ctx context.Context, db *client.Client, queue, body string) error {
-	prefix := "queue/" + queue + "/"
+	prefix, err := client.KeyPrefix("queue", queue)
+	if err != nil {
+		return err
+	}
 	return db.Transact(ctx, func(tx *client.Tx) error {
 		var count int64
 		if err := getJSON(tx, prefix+"count", &count); err != nil {
@@ -39,7 +41,10 @@ func Enqueue(ctx context.Context, db *client.Client, queue, body string) error {
 
 // Claim reserves a job for the given time, or returns nil if no job is waiting.
 func Claim(ctx context.Context, db *client.Client, queue string, duration time.Duration) (*Job, error) {
-	prefix := "queue/" + queue + "/"
+	prefix, err := client.KeyPrefix("queue", queue)
+	if err != nil {
+		return nil, err
+	}
 	// Each deleted job gets its own transaction, because a transaction's size is limited.
 	for {
 		var job *Job
@@ -100,7 +105,10 @@ func (p *progress) take(now float64) string {
 
 // Finish removes a job whose work is done. A repetition changes nothing.
 func Finish(ctx context.Context, db *client.Client, queue, id string) error {
-	prefix := "queue/" + queue + "/"
+	prefix, err := client.KeyPrefix("queue", queue)
+	if err != nil {
+		return err
+	}
 	return db.Transact(ctx, func(tx *client.Tx) error {
 		var p progress
 		if err := getJSON(tx, prefix+"progress", &p); err != nil {
@@ -113,24 +121,4 @@ func Finish(ctx context.Context, db *client.Client, queue, id string) error {
 		tx.Delete(prefix + "job/" + id)
 		return putJSON(tx, prefix+"progress", p)
 	})
-}
-
-// getJSON decodes a key's value into target. An absent key leaves target as it is.
-func getJSON(tx *client.Tx, key string, target any) error {
-	value, err := tx.Get(key)
-	if errors.Is(err, client.ErrKeyNotFound) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return json.Unmarshal(value, target)
-}
-
-func putJSON(tx *client.Tx, key string, value any) error {
-	encoded, err := json.Marshal(value)
-	if err != nil {
-		return err
-	}
-	tx.Put(key, encoded)
-	return nil
 }

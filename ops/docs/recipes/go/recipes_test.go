@@ -15,6 +15,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/pairdbtest"
 	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // start returns a cluster, a client that leaves lost responses to its caller, and a context that ends a stuck test.
@@ -112,7 +113,7 @@ func TestIndex(t *testing.T) {
 	cluster.LoseResponses(1)
 	inDoubt(t, SaveUser(ctx, db, "1", User{"Ada", "Biel"}))
 	must(t, SaveUser(ctx, db, "1", User{"Ada", "Biel"}))
-	equal(t, stored(t, db, "user-by-city/"), []string{"user-by-city/Biel%2FBienne/2=", "user-by-city/Biel/1="})
+	equal(t, stored(t, db, "user-by-city/"), []string{"user-by-city/Biel/1=", "user-by-city/Biel~2FBienne/2="})
 	must(t, DeleteUser(ctx, db, "2"))
 	equal(t, stored(t, db, "user-by-city/"), []string{"user-by-city/Biel/1="})
 
@@ -286,7 +287,11 @@ func TestDiscovery(t *testing.T) {
 	var instance sync.WaitGroup
 	defer instance.Wait()
 	defer stop()
-	instance.Go(func() { Register(running, db, "api", "live:80", 2*time.Second) })
+	instance.Go(func() {
+		if err := Register(running, db, "api", "live:80", 2*time.Second); err != nil {
+			t.Error(err)
+		}
+	})
 	until("dead:80", "live:80")
 	cluster.Advance(time.Hour) // Both keys expire, and only the live instance returns.
 	until("live:80")
@@ -336,4 +341,163 @@ func TestBooking(t *testing.T) {
 	equal(t, book(Booking{"a", 10, 20}), true)
 	equal(t, book(Booking{"b", 10, 20}) || book(Booking{"b", 19, 21}) || book(Booking{"b", 0, 11}), false)
 	equal(t, book(Booking{"b", 20, 30}) && book(Booking{"c", 0, 10}), true)
+}
+
+func TestAnEmailHasOneUser(t *testing.T) {
+	cluster, db, ctx := start(t)
+	secret := []byte("secret")
+	failures := make([]error, 8)
+	var users sync.WaitGroup
+	for i := range failures {
+		users.Go(func() { failures[i] = SetEmail(ctx, db, secret, fmt.Sprint(i), "Ada@example.com") })
+	}
+	users.Wait()
+	ada := fmt.Sprint(slices.Index(failures, nil))
+	equal(t, slices.DeleteFunc(failures, func(err error) bool { return errors.Is(err, ErrEmailTaken) }), []error{nil})
+	const digest = "d1da3149b0fa35cd09c21c293552aeb73c0085ec04332577adec55eafdee7e0e"
+	equal(t, stored(t, db, "user-by-email/"), []string{"user-by-email/" + digest + "=" + ada})
+
+	cluster.LoseResponses(1)
+	inDoubt(t, SetEmail(ctx, db, secret, ada, "ada@example.org"))
+	must(t, SetEmail(ctx, db, secret, ada, "ada@example.org"))
+	for email, want := range map[string]string{"ada@example.org": ada, "ada@example.com": ""} {
+		found, _ := FindUser(ctx, db, secret, email)
+		equal(t, found, want)
+	}
+	must(t, db.Transact(ctx, func(tx *client.Tx) error { return DeleteEmail(tx, secret, ada) }))
+	equal(t, stored(t, db, ""), nil)
+}
+
+// newTenant creates a tenant, and returns a client for it.
+func newTenant(t *testing.T, cluster *pairdbtest.Cluster, id string) *client.Client {
+	t.Helper()
+	admin := pb.NewCoordinatorServiceClient(cluster.Client.Conn())
+	_, err := admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: id})
+	must(t, err)
+	return cluster.Dial(client.Options{Tenant: id})
+}
+
+func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
+	cluster, db, ctx := start(t)
+	shared := newTenant(t, cluster, SharedTenant)
+	crash := errors.New("crash")
+	crashes := func(_, _ string) error { return crash }
+	passOver := func(do func(tenant, body string) error) (failures error) {
+		for reminder, err := range shared.Keys(ctx, "reminder/") {
+			failures = errors.Join(failures, err, FollowUp(ctx, db, reminder, do))
+		}
+		return failures
+	}
+
+	equal(t, crash, db.Transact(ctx, func(tx *client.Tx) error {
+		must(t, AddJob(ctx, tx, db, "default", "never", 0))
+		return crash
+	}))
+	// The worker deletes the first reminder before the job has committed.
+	overtake := sync.OnceFunc(func() { must(t, passOver(crashes)) })
+	must(t, db.Transact(ctx, func(tx *client.Tx) error {
+		defer overtake()
+		return AddJob(ctx, tx, db, "default", "invoice", 0)
+	}))
+	equal(t, errors.Is(passOver(crashes), crash), true)
+
+	var done []string
+	must(t, passOver(func(tenant, body string) error {
+		done = append(done, tenant+"="+body)
+		return nil
+	}))
+	equal(t, done, []string{"default=invoice"})
+	equal(t, append(stored(t, db, "job/"), stored(t, shared, "")...), nil)
+}
+
+func TestWorkerPassesOverFailingDeletedAndLaterJobs(t *testing.T) {
+	cluster, db, ctx := start(t)
+	shared := newTenant(t, cluster, SharedTenant)
+	for tenant, delay := range map[string]time.Duration{"fails": 0, "leaves": 0, "waits": time.Hour, "works": 0} {
+		add := func(tx *client.Tx) error { return AddJob(ctx, tx, db, tenant, "invoice", delay) }
+		must(t, newTenant(t, cluster, tenant).Transact(ctx, add))
+	}
+	_, err := pb.NewCoordinatorServiceClient(db.Conn()).DeleteTenant(ctx, &pb.DeleteTenantRequest{TenantId: "leaves"})
+	must(t, err)
+
+	called := make(chan string, 10)
+	running, stop := context.WithCancel(ctx)
+	var worker sync.WaitGroup
+	defer worker.Wait()
+	defer stop()
+	worker.Go(func() {
+		_ = Work(running, db, func(tenant, _ string) error {
+			called <- tenant
+			if tenant == "fails" {
+				return errors.New("crash")
+			}
+			return nil
+		})
+	})
+
+	next := pull(t, shared.Watch(ctx, client.WatchRequest{Prefix: "reminder/"}))
+	for len(stored(t, shared, "reminder/")) > 2 {
+		next()
+	}
+	left := stored(t, shared, "reminder/")
+	equal(t, strings.Contains(left[0], "/fails/") && strings.Contains(left[1], "/waits/"), true)
+	equal(t, slices.Sorted(slices.Values([]string{<-called, <-called})), []string{"fails", "works"})
+}
+
+func TestReport(t *testing.T) {
+	cluster, db, ctx := start(t)
+	for i := range 8 {
+		must(t, SaveOrder(ctx, db, fmt.Sprint(i), Order{"open", 10}))
+	}
+	cluster.LoseResponses(1)
+	inDoubt(t, SaveOrder(ctx, db, "3", Order{"paid", 12}))
+	must(t, SaveOrder(ctx, db, "3", Order{"paid", 12}))
+	want := map[string]int64{"open": 70, "paid": 12}
+	totals, err := Report(ctx, db)
+	must(t, err)
+	equal(t, totals, want)
+
+	free := map[string][]byte{}
+	for i := range 9993 {
+		free[fmt.Sprint("order/free-", i)] = []byte(`{"status": "open"}`)
+	}
+	must(t, db.PutMany(ctx, free))
+	_, err = Report(ctx, db)
+	equal(t, errors.Is(err, client.ErrInvalidRequest), true)
+	totals, err = RunningTotals(ctx, db)
+	must(t, err)
+	equal(t, totals, want)
+}
+
+func TestDays(t *testing.T) {
+	_, db, ctx := start(t)
+	first := time.Date(2026, 2, 28, 0, 0, 0, 0, time.FixedZone("", 3600))
+	end := first.AddDate(0, 0, 2)
+	for text, at := range map[string]time.Time{"before": first.Add(-1), "first": first, "last": end.Add(-1), "after": end} {
+		must(t, Record(ctx, db, at, "1", text))
+	}
+
+	request, err := EventsOf(first, first.AddDate(0, 0, 1))
+	must(t, err)
+	var found []string
+	for event, err := range db.List(ctx, request) {
+		must(t, err)
+		found = append(found, string(event.Value))
+	}
+	equal(t, found, []string{"first", "last"})
+}
+
+func TestNextKey(t *testing.T) {
+	_, db, ctx := start(t)
+	must(t, db.PutMany(ctx, map[string][]byte{"k/a": nil, "k/a\x01": nil, "k/b": nil, "l": nil}))
+	for key, want := range map[string]string{"k/": "k/a", "k/a": "k/a\x01", "k/a\x01": "k/b", "k/b": ""} {
+		found, err := NextKey(ctx, db, "k/", key)
+		must(t, err)
+		equal(t, found, want)
+		must(t, db.Transact(ctx, func(tx *client.Tx) (err error) {
+			found, err = NextKeyIn(tx, "k/", key)
+			return err
+		}))
+		equal(t, found, want)
+	}
 }

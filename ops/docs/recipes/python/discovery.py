@@ -6,7 +6,7 @@ from collections.abc import Generator
 from contextlib import closing, suppress
 from threading import Event
 
-from pairdb import Client, PairDBError
+from pairdb import Client, PairDBError, key_prefix, make_key, split_key
 
 log = logging.getLogger(__name__)
 
@@ -14,9 +14,9 @@ log = logging.getLogger(__name__)
 def register(db: Client, service: str, address: str, ttl: float, stop: Event) -> None:
     """Announce an instance until `stop` is set. If the process dies, the announcement expires after `ttl` seconds.
 
-    Run this function in a thread. The name of the service must not contain a slash.
+    Run this function in a thread.
     """
-    key = f"service/{service}/{address}"
+    key = make_key("service", service, address)
     while not stop.is_set():
         due = time.monotonic() + ttl / 3
         try:
@@ -30,18 +30,18 @@ def register(db: Client, service: str, address: str, ttl: float, stop: Event) ->
 
 def discover(db: Client, service: str) -> Generator[list[str], None, None]:
     """Yield the sorted addresses of a service: at once, and after each change."""
-    prefix = f"service/{service}/"
     live: set[str] = set()
     last = None
-    with closing(db.watch(prefix)) as updates:
+    with closing(db.watch(key_prefix("service", service))) as updates:
         for update in updates:
             if update.reset:  # The watch lists all keys anew.
                 live.clear()
             for change in update.changes:
+                address = str(split_key(change.key)[-1])
                 if change.entry:
-                    live.add(change.key.removeprefix(prefix))
+                    live.add(address)
                 else:
-                    live.discard(change.key.removeprefix(prefix))
+                    live.discard(address)
             if not update.resync and live != last:  # The set is incomplete during a resync.
                 last = live.copy()
                 yield sorted(live)

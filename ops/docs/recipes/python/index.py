@@ -2,7 +2,7 @@
 
 from typing import TypedDict
 
-from pairdb import Client, Transaction
+from pairdb import Client, Transaction, key_prefix, make_key, split_key
 
 
 class User(TypedDict):
@@ -15,8 +15,8 @@ def save_user(db: Client, user_id: str, user: User) -> None:
 
     def save(tx: Transaction) -> None:
         _unindex(tx, user_id)
-        tx.put(f"user/{user_id}", user)
-        tx.put(_city_prefix(user["city"]) + user_id, "")
+        tx.put(make_key("user", user_id), user)
+        tx.put(make_key("user-by-city", user["city"], user_id), "")
 
     db.transact(save)
 
@@ -26,25 +26,20 @@ def delete_user(db: Client, user_id: str) -> None:
 
     def delete(tx: Transaction) -> None:
         _unindex(tx, user_id)
-        tx.delete(f"user/{user_id}")
+        tx.delete(make_key("user", user_id))
 
     db.transact(delete)
 
 
 def users_in(db: Client, city: str) -> dict[str, User]:
     """Return the users of a city by their ids."""
-    prefix = _city_prefix(city)
-    entries = db.get_many([f"user/{key.removeprefix(prefix)}" for key in db.keys(prefix)])
-    users = {key.removeprefix("user/"): entry.json() for key, entry in entries.items()}
+    ids = [split_key(key)[-1] for key in db.keys(key_prefix("user-by-city", city))]
+    entries = db.get_many([make_key("user", user_id) for user_id in ids])
+    users = {str(split_key(key)[-1]): entry.json() for key, entry in entries.items()}
     # A user may have moved since the listing.
     return {user_id: user for user_id, user in users.items() if user["city"] == city}
 
 
 def _unindex(tx: Transaction, user_id: str) -> None:
-    if old := tx.get(f"user/{user_id}"):
-        tx.delete(_city_prefix(old.json()["city"]) + user_id)
-
-
-def _city_prefix(city: str) -> str:
-    """Escape slashes, so that the prefix of "Biel" does not match "Biel/Bienne"."""
-    return "user-by-city/" + city.replace("%", "%25").replace("/", "%2F") + "/"
+    if old := tx.get(make_key("user", user_id)):
+        tx.delete(make_key("user-by-city", old.json()["city"], user_id))

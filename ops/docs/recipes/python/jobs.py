@@ -3,7 +3,7 @@
 import time
 from typing import Literal, NamedTuple, TypedDict
 
-from pairdb import Client, Transaction
+from pairdb import Client, Transaction, make_key
 
 
 class Job(NamedTuple):
@@ -17,12 +17,12 @@ class Progress(TypedDict):
 
 
 def enqueue(db: Client, queue: str, body: str) -> None:
-    """Add a job at the end of a queue, whose name must not contain a slash."""
+    """Add a job at the end of a queue."""
 
     def run(tx: Transaction) -> None:
         number = _count(tx, queue)
-        tx.put(f"queue/{queue}/job/{number}", body)
-        tx.put(f"queue/{queue}/count", number + 1)
+        tx.put(make_key("queue", queue, "job", str(number)), body)
+        tx.put(make_key("queue", queue, "count"), number + 1)
 
     db.transact(run)
 
@@ -35,7 +35,7 @@ def claim(db: Client, queue: str, seconds: float) -> Job | None:
         now = time.time()
         overdue = [job_id for job_id, end in progress["claims"].items() if end <= now]
         job_id = overdue[0] if overdue else str(progress["next"])
-        entry = tx.get(f"queue/{queue}/job/{job_id}")
+        entry = tx.get(make_key("queue", queue, "job", job_id))
         if entry is None and int(job_id) >= _count(tx, queue):
             return None
 
@@ -45,7 +45,7 @@ def claim(db: Client, queue: str, seconds: float) -> Job | None:
             progress["claims"].pop(job_id, None)
         else:
             progress["claims"][job_id] = now + seconds
-        tx.put(f"queue/{queue}/progress", progress)
+        tx.put(make_key("queue", queue, "progress"), progress)
         return Job(job_id, entry.text) if entry else "dropped"
 
     while True:  # Each deleted job gets its own transaction, because a transaction's size is limited.
@@ -61,17 +61,17 @@ def finish(db: Client, queue: str, job_id: str) -> None:
         progress = _progress(tx, queue)
         if job_id in progress["claims"]:
             del progress["claims"][job_id]
-            tx.put(f"queue/{queue}/progress", progress)
-            tx.delete(f"queue/{queue}/job/{job_id}")
+            tx.put(make_key("queue", queue, "progress"), progress)
+            tx.delete(make_key("queue", queue, "job", job_id))
 
     db.transact(run)
 
 
 def _count(tx: Transaction, queue: str) -> int:
-    entry = tx.get(f"queue/{queue}/count")
+    entry = tx.get(make_key("queue", queue, "count"))
     return entry.json() if entry else 0
 
 
 def _progress(tx: Transaction, queue: str) -> Progress:
-    entry = tx.get(f"queue/{queue}/progress")
+    entry = tx.get(make_key("queue", queue, "progress"))
     return entry.json() if entry else {"next": 0, "claims": {}}

@@ -1,8 +1,10 @@
 """Runs each recipe against a real cluster, with a fault."""
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from datetime import date, datetime, timedelta, timezone
 from http.client import HTTPConnection
 from threading import Event
 
@@ -12,12 +14,16 @@ from pairdb.testing import Cluster
 
 from booking import book
 from config import follow_config, set_config
+from days import events_of, next_key, next_key_in, record
 from discovery import discover, register
+from emails import delete_email, find_user, set_email
 from index import delete_user, save_user, users_in
 from jobs import Job, _count, claim, enqueue, finish
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
+from reminders import SHARED, add_job, follow_up, work
+from report import report, running_totals, save_order
 
 
 @pytest.fixture
@@ -55,7 +61,7 @@ def test_index(pairdb_cluster: Cluster, db: Client) -> None:
     pairdb_cluster.lose_responses(1)
     for _ in range(2):
         save_user(db, "1", {"name": "Ada", "city": "Biel"})
-    assert list(db.keys("user-by-city/")) == ["user-by-city/Biel%2FBienne/2", "user-by-city/Biel/1"]
+    assert list(db.keys("user-by-city/")) == ["user-by-city/Biel/1", "user-by-city/Biel~2FBienne/2"]
     delete_user(db, "2")
     assert list(db.keys("user-by-city/")) == ["user-by-city/Biel/1"]
 
@@ -182,7 +188,7 @@ def test_finished_jobs_cause_no_work(pairdb_cluster: Cluster, db: Client) -> Non
 
 
 def test_leader(pairdb_cluster: Cluster, db: Client) -> None:
-    def report(token: int, text: str) -> None:
+    def write(token: int, text: str) -> None:
         fenced(db, "billing", token, lambda tx: tx.put("report", text))
 
     def pause(tx: Transaction) -> None:
@@ -192,15 +198,15 @@ def test_leader(pairdb_cluster: Cluster, db: Client) -> None:
 
     def first_term() -> None:
         with lead(db, "billing", "a:80") as old:
-            report(old.token, "a")
+            write(old.token, "a")
             with pytest.raises(LeaseLost):
                 fenced(db, "billing", old.token, pause)
             with lead(db, "billing", "b:80") as new:
                 assert find_leader(db, "billing") == "b:80"
                 with pytest.raises(LeaseLost):
-                    report(old.token, "late")
-                report(new.token, "b")
-            report(old.token, "late")
+                    write(old.token, "late")
+                write(new.token, "b")
+            write(old.token, "late")
 
     with pytest.raises(LeaseLost):
         first_term()
@@ -247,3 +253,102 @@ def test_booking(pairdb_cluster: Cluster, db: Client) -> None:
     assert all(book(db, "blue", "a", 10, 20) for _ in range(2))
     assert not any(book(db, "blue", "b", *times) for times in [(10, 20), (19, 21), (0, 11)])
     assert all(book(db, "blue", "b", *times) for times in [(20, 30), (0, 10)])
+
+
+def test_an_email_has_one_user(pairdb_cluster: Cluster, db: Client) -> None:
+    with ThreadPoolExecutor() as pool:
+        won = list(pool.map(lambda i: set_email(db, b"secret", str(i), "Ada@example.com"), range(8)))
+    assert sum(won) == 1
+    ada = str(won.index(True))
+    assert find_user(db, b"secret", "ada@example.com") == ada
+    digest = "d1da3149b0fa35cd09c21c293552aeb73c0085ec04332577adec55eafdee7e0e"
+    assert list(db.keys("user-by-email/")) == [f"user-by-email/{digest}"]
+
+    pairdb_cluster.lose_responses(1)
+    assert all(set_email(db, b"secret", ada, "ada@example.org") for _ in range(2))
+    assert find_user(db, b"secret", "ada@example.org") == ada
+    assert find_user(db, b"secret", "ada@example.com") is None
+    db.transact(lambda tx: delete_email(tx, b"secret", ada))
+    assert stored(db, "") == {}
+
+
+def test_jobs_survive_a_slow_or_dead_producer_and_a_dead_worker(db: Client) -> None:
+    db.create_tenant(SHARED)
+    shared = db.for_tenant(SHARED)
+    done: list[str] = []
+
+    def crash(*_: object) -> None:
+        raise RuntimeError("crash")
+
+    def pass_over(do: Callable[[str, str], None]) -> None:
+        for reminder in list(shared.keys("reminder/")):
+            follow_up(db, reminder, do)
+
+    def dead(tx: Transaction) -> None:
+        add_job(tx, db, "default", "never")
+        crash()
+
+    def slow(tx: Transaction) -> None:
+        add_job(tx, db, "default", "invoice")
+        if not db.get("job-fence"):
+            pass_over(crash)  # The worker deletes the reminder before the job has committed.
+
+    with pytest.raises(RuntimeError, match="crash"):
+        db.transact(dead)
+    db.transact(slow)
+    with pytest.raises(RuntimeError, match="crash"):
+        pass_over(crash)
+    pass_over(lambda tenant, body: done.append(f"{tenant}={body}"))
+    assert done == ["default=invoice"]
+    assert stored(db, "job/") == stored(shared, "") == {}
+
+
+def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> None:
+    def add(tenant: str, delay: float) -> None:
+        db.create_tenant(tenant)
+        db.for_tenant(tenant).transact(lambda tx: add_job(tx, db, tenant, "invoice", delay))
+
+    db.create_tenant(SHARED)
+    for name, seconds in {"a-fails": 0, "b-leaves": 0, "c-waits": 3600, "d-works": 0}.items():
+        add(name, seconds)
+    db.delete_tenant("b-leaves")
+    called, stop = [], Event()
+
+    def do(tenant: str, body: str) -> None:
+        called.append(tenant)
+        if tenant == "a-fails":
+            raise RuntimeError("crash")
+        stop.set()
+
+    work(db, do, stop)
+    assert sorted(called) == ["a-fails", "d-works"]
+    assert [key.split("/")[1] for key in db.for_tenant(SHARED).keys("reminder/")] == ["a-fails", "c-waits"]
+
+
+def test_report(pairdb_cluster: Cluster, db: Client) -> None:
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda i: save_order(db, str(i), {"status": "open", "cents": 10}), range(8)))
+    pairdb_cluster.lose_responses(1)
+    for _ in range(2):
+        save_order(db, "3", {"status": "paid", "cents": 12})
+    assert report(db) == running_totals(db) == Counter(open=70, paid=12)
+
+    db.put_many({f"order/free-{i}": {"status": "open", "cents": 0} for i in range(9993)}, idempotent=False)
+    with pytest.raises(InvalidRequest):
+        report(db)
+    assert running_totals(db) == Counter(open=70, paid=12)
+
+
+def test_days(db: Client) -> None:
+    first = datetime(2026, 2, 28, tzinfo=timezone.utc)
+    tick, days = timedelta(microseconds=1), timedelta(days=2)
+    times = {"before": first - tick, "first": first, "last": first + days - tick, "after": first + days}
+    for text, at in times.items():
+        record(db, at, "1", text)
+    assert [entry.text for entry in events_of(db, date(2026, 2, 28), date(2026, 3, 1))] == ["first", "last"]
+
+
+@pytest.mark.parametrize(("key", "want"), [("k/", "k/a"), ("k/a", "k/a\x01"), ("k/a\x01", "k/b"), ("k/b", None)])
+def test_next_key(db: Client, key: str, want: str | None) -> None:
+    db.put_many(dict.fromkeys(["k/a", "k/a\x01", "k/b", "l"], ""))
+    assert next_key(db, "k/", key) == db.transact(lambda tx: next_key_in(tx, "k/", key)) == want

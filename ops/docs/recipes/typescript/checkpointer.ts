@@ -2,14 +2,14 @@
 import { isDeepStrictEqual } from "node:util";
 import type { RunnableConfig } from "@langchain/core/runnables";
 import * as lg from "@langchain/langgraph-checkpoint";
-import type { Client, Item } from "pairdb";
+import { type Client, type Item, keyPrefix } from "pairdb";
 
 type Place = { thread_id: string; checkpoint_ns: string; checkpoint_id: string };
 type Stored = { place: Place; parent?: string; checkpoint: lg.Checkpoint; metadata: lg.CheckpointMetadata };
 type Write = { order: lg.WritesSortKey; write: lg.CheckpointPendingWrite };
 
-/** Every part ends with a slash, so a path is also the prefix of exactly the paths below it. */
-const path = (...parts: (string | number)[]) => `langgraph/${parts.map(encodeURIComponent).join("/")}/`;
+/** A path is both a key and the prefix of the paths below it. All parts are text, because versions have fractions. */
+const path = (...parts: (string | number)[]) => keyPrefix("langgraph", ...parts.map(String));
 const at = (kind: string, p: Place, ...rest: (string | number)[]) => path(kind, p.thread_id, p.checkpoint_ns, ...rest);
 
 function placeOf({ configurable = {} }: RunnableConfig, checkpoint_id = configurable.checkpoint_id): Place {

@@ -1,5 +1,5 @@
 // A secondary index: the entry of each user changes in the same transaction as the user.
-import type { Client, Transaction } from "pairdb";
+import { type Client, keyPrefix, makeKey, splitKey, type Transaction } from "pairdb";
 
 export interface User {
   name: string;
@@ -10,8 +10,8 @@ export interface User {
 export function saveUser(db: Client, id: string, user: User): Promise<void> {
   return db.transact(async (tx) => {
     await unindex(tx, id);
-    tx.put(`user/${id}`, user);
-    tx.put(cityPrefix(user.city) + id, "");
+    tx.put(makeKey("user", id), user);
+    tx.put(makeKey("user-by-city", user.city, id), "");
   });
 }
 
@@ -19,29 +19,24 @@ export function saveUser(db: Client, id: string, user: User): Promise<void> {
 export function deleteUser(db: Client, id: string): Promise<void> {
   return db.transact(async (tx) => {
     await unindex(tx, id);
-    tx.delete(`user/${id}`);
+    tx.delete(makeKey("user", id));
   });
 }
 
 /** Returns the users of a city by their ids. */
 export async function usersIn(db: Client, city: string): Promise<Map<string, User>> {
-  const prefix = cityPrefix(city);
+  const idOf = (key: string) => String(splitKey(key).at(-1));
   const keys: string[] = [];
-  for await (const key of db.keys({ prefix })) keys.push(`user/${key.slice(prefix.length)}`);
+  for await (const key of db.keys({ prefix: keyPrefix("user-by-city", city) })) keys.push(makeKey("user", idOf(key)));
   const users = new Map<string, User>();
   for (const [key, entry] of await db.getMany(keys)) {
     const user = entry.json<User>();
-    if (user.city === city) users.set(key.slice("user/".length), user); // The user may have moved since the listing.
+    if (user.city === city) users.set(idOf(key), user); // The user may have moved since the listing.
   }
   return users;
 }
 
 async function unindex(tx: Transaction, id: string): Promise<void> {
-  const old = await tx.get(`user/${id}`);
-  if (old) tx.delete(cityPrefix(old.json<User>().city) + id);
-}
-
-/** Escapes slashes, so that the prefix of "Biel" does not match "Biel/Bienne". */
-function cityPrefix(city: string): string {
-  return `user-by-city/${city.replaceAll("%", "%25").replaceAll("/", "%2F")}/`;
+  const old = await tx.get(makeKey("user", id));
+  if (old) tx.delete(makeKey("user-by-city", old.json<User>().city, id));
 }

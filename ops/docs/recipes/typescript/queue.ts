@@ -1,5 +1,5 @@
 // A queue: workers read jobs by their numbers, so they never pass the keys of finished jobs.
-import type { Client, Transaction } from "pairdb";
+import { type Client, makeKey, type Transaction } from "pairdb";
 
 export type Job = { id: string; body: string };
 
@@ -10,12 +10,12 @@ type Progress = {
   claims: Record<string, number>;
 };
 
-/** Adds a job at the end of a queue, whose name must not contain a slash. */
+/** Adds a job at the end of a queue. */
 export function enqueue(db: Client, queue: string, body: string): Promise<void> {
   return db.transact(async (tx) => {
     const count = await readCount(tx, queue);
-    tx.put(`queue/${queue}/job/${count}`, body);
-    tx.put(`queue/${queue}/count`, count + 1);
+    tx.put(makeKey("queue", queue, "job", String(count)), body);
+    tx.put(makeKey("queue", queue, "count"), count + 1);
   });
 }
 
@@ -26,13 +26,13 @@ export async function claim(db: Client, queue: string, milliseconds: number): Pr
     const now = Date.now() / 1000;
     const overdue = Object.entries(progress.claims).find(([, end]) => end <= now);
     const id = overdue ? overdue[0] : String(progress.next);
-    const entry = await tx.get(`queue/${queue}/job/${id}`);
+    const entry = await tx.get(makeKey("queue", queue, "job", id));
     if (!entry && Number(id) >= (await readCount(tx, queue))) return undefined;
 
     if (!overdue) progress.next++;
     if (entry) progress.claims[id] = now + milliseconds / 1000;
     else delete progress.claims[id]; // Somebody has deleted the job.
-    tx.put(`queue/${queue}/progress`, progress);
+    tx.put(makeKey("queue", queue, "progress"), progress);
     return entry ? { id, body: entry.text() } : "dropped";
   }
 
@@ -49,15 +49,15 @@ export function finish(db: Client, queue: string, id: string): Promise<void> {
     const progress = await readProgress(tx, queue);
     if (!(id in progress.claims)) return;
     delete progress.claims[id];
-    tx.put(`queue/${queue}/progress`, progress);
-    tx.delete(`queue/${queue}/job/${id}`);
+    tx.put(makeKey("queue", queue, "progress"), progress);
+    tx.delete(makeKey("queue", queue, "job", id));
   });
 }
 
 async function readCount(tx: Transaction, queue: string): Promise<number> {
-  return (await tx.get(`queue/${queue}/count`))?.json<number>() ?? 0;
+  return (await tx.get(makeKey("queue", queue, "count")))?.json<number>() ?? 0;
 }
 
 async function readProgress(tx: Transaction, queue: string): Promise<Progress> {
-  return (await tx.get(`queue/${queue}/progress`))?.json<Progress>() ?? { next: 0, claims: {} };
+  return (await tx.get(makeKey("queue", queue, "progress")))?.json<Progress>() ?? { next: 0, claims: {} };
 }

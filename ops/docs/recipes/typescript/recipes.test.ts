@@ -5,12 +5,16 @@ import { isDeepStrictEqual } from "node:util";
 import { startCluster } from "pairdb/testing";
 import { book } from "./booking.js";
 import { followConfig, setConfig } from "./config.js";
+import { eventsOf, nextKey, nextKeyIn, record } from "./days.js";
 import { discover, register } from "./discovery.js";
+import { deleteEmail, findUser, setEmail } from "./emails.js";
 import { deleteUser, saveUser, usersIn } from "./index.js";
 import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
 import { claim, enqueue, finish } from "./queue.js";
+import { addJob, followUp, SHARED, work } from "./reminders.js";
+import { report, runningTotals, saveOrder } from "./report.js";
 
 const HOUR = 3_600_000;
 const cluster = await startCluster();
@@ -19,9 +23,9 @@ beforeEach(() => cluster.reset());
 after(cluster.close);
 
 /** Returns the keys with a prefix, as KEY=VALUE. */
-async function stored(prefix: string): Promise<string[]> {
+async function stored(prefix: string, tenant = db): Promise<string[]> {
   const all: string[] = [];
-  for await (const item of db.range({ prefix })) all.push(`${item.key}=${item.text()}`);
+  for await (const item of tenant.range({ prefix })) all.push(`${item.key}=${item.text()}`);
   return all;
 }
 
@@ -49,7 +53,7 @@ test("index", async () => {
   await cluster.loseResponses(1);
   await move("Biel");
   await move("Biel");
-  assert.deepEqual(await stored("user-by-city/"), ["user-by-city/Biel%2FBienne/2=", "user-by-city/Biel/1="]);
+  assert.deepEqual(await stored("user-by-city/"), ["user-by-city/Biel/1=", "user-by-city/Biel~2FBienne/2="]);
   await deleteUser(db, "2");
   assert.deepEqual(await stored("user-by-city/"), ["user-by-city/Biel/1="]);
 
@@ -124,10 +128,10 @@ test("the queue gives each job to one worker", async () => {
 });
 
 test("leader", async () => {
-  const report = (token: bigint, text: string) => fenced(db, "billing", token, (tx) => tx.put("report", text));
+  const write = (token: bigint, text: string) => fenced(db, "billing", token, (tx) => tx.put("report", text));
   const lost = { reason: "LEASE_LOST" };
   const firstTerm = lead(db, "billing", "a:80", async (old) => {
-    await report(old.token, "a");
+    await write(old.token, "a");
     const paused = fenced(db, "billing", old.token, async (tx) => {
       await cluster.advance(60_000); // The first leader is paused before its commit, and its lease expires.
       await lead(db, "billing", "c:80", async () => tx.put("paused", ""));
@@ -135,10 +139,10 @@ test("leader", async () => {
     await assert.rejects(paused, { ...lost, outcome: "not_applied" });
     await lead(db, "billing", "b:80", async ({ token }) => {
       assert.equal(await findLeader(db, "billing"), "b:80");
-      await assert.rejects(report(old.token, "late"), lost);
-      await report(token, "b");
+      await assert.rejects(write(old.token, "late"), lost);
+      await write(token, "b");
     });
-    await report(old.token, "late");
+    await write(old.token, "late");
   });
   await assert.rejects(firstTerm, lost);
   assert.deepEqual(await stored(""), ["report=b"]);
@@ -189,4 +193,92 @@ test("booking", async () => {
   assert.ok((await blue("a", 10, 20)) && (await blue("a", 10, 20)));
   assert.deepEqual([await blue("b", 10, 20), await blue("b", 19, 21), await blue("b", 0, 11)], [false, false, false]);
   assert.ok((await blue("b", 20, 30)) && (await blue("c", 0, 10)));
+});
+
+test("an e-mail address has one user", async () => {
+  const won = await Promise.all([..."01234567"].map((id) => setEmail(db, "secret", id, "Ada@example.com")));
+  assert.equal(won.filter(Boolean).length, 1);
+  const ada = String(won.indexOf(true));
+  assert.equal(await findUser(db, "secret", "ada@example.com"), ada);
+  const digest = "d1da3149b0fa35cd09c21c293552aeb73c0085ec04332577adec55eafdee7e0e";
+  assert.deepEqual(await stored("user-by-email/"), [`user-by-email/${digest}=${ada}`]);
+
+  await cluster.loseResponses(1);
+  for (const _ of [1, 2]) assert.ok(await setEmail(db, "secret", ada, "ada@example.org"));
+  assert.equal(await findUser(db, "secret", "ada@example.org"), ada);
+  assert.equal(await findUser(db, "secret", "ada@example.com"), undefined);
+  await db.transact((tx) => deleteEmail(tx, "secret", ada));
+  assert.deepEqual(await stored(""), []);
+});
+
+test("jobs survive a slow or dead producer, and a dead worker", async () => {
+  const shared = await cluster.newTenant(SHARED);
+  const crash = () => Promise.reject(new Error("crash"));
+  async function passOver(doJob: (tenant: string, body: string) => Promise<void>) {
+    for await (const reminder of shared.keys({ prefix: "reminder/" })) await followUp(db, reminder, doJob);
+  }
+
+  const dead = db.transact((tx) => addJob(tx, db, "default", "never").then(crash));
+  await assert.rejects(dead, /crash/);
+  await db.transact(async (tx) => {
+    await addJob(tx, db, "default", "invoice");
+    if (!(await db.get("job-fence"))) await passOver(crash); // The reminder goes before the job has committed.
+  });
+  await assert.rejects(passOver(crash), /crash/);
+  const done: string[] = [];
+  await passOver(async (tenant, body) => void done.push(`${tenant}=${body}`));
+  assert.deepEqual(done, ["default=invoice"]);
+  assert.deepEqual([...(await stored("job/")), ...(await stored("", shared))], []);
+});
+
+test("the worker passes over failing, deleted and later jobs", async () => {
+  const shared = await cluster.newTenant(SHARED);
+  for (const [tenant, delay] of Object.entries({ "a-fails": 0, "b-leaves": 0, "c-waits": HOUR, "d-works": 0 })) {
+    const customer = await cluster.newTenant(tenant);
+    await customer.transact((tx) => addJob(tx, db, tenant, "invoice", delay));
+  }
+  await db.deleteTenant("b-leaves");
+
+  const called: string[] = [];
+  const stop = new AbortController();
+  async function doJob(tenant: string) {
+    called.push(tenant);
+    if (tenant === "a-fails") throw new Error("crash");
+    stop.abort();
+  }
+  await work(db, doJob, stop.signal);
+  assert.deepEqual(called.sort(), ["a-fails", "d-works"]);
+  const left = (await stored("reminder/", shared)).map((key) => key.split("/")[1]);
+  assert.deepEqual(left, ["a-fails", "c-waits"]);
+});
+
+test("report", async () => {
+  await Promise.all([..."01234567"].map((id) => saveOrder(db, id, { status: "open", cents: 10 })));
+  await cluster.loseResponses(1);
+  for (const _ of [1, 2]) await saveOrder(db, "3", { status: "paid", cents: 12 });
+  const want = new Map(Object.entries({ open: 70, paid: 12 }));
+  assert.deepEqual(await report(db), want);
+
+  const free = Array.from({ length: 9993 }, (_, i) => [`order/free-${i}`, { status: "open", cents: 0 }] as const);
+  await db.putMany(new Map(free), { idempotent: false });
+  await assert.rejects(report(db), { reason: "INVALID_REQUEST" });
+  assert.deepEqual(await runningTotals(db), want);
+});
+
+test("days", async () => {
+  const first = Date.parse("2026-02-28");
+  const times = { before: first - 1, first, last: first + 48 * HOUR - 1, after: first + 48 * HOUR };
+  for (const [text, at] of Object.entries(times)) await record(db, new Date(at), "1", text);
+  const found: string[] = [];
+  for await (const event of eventsOf(db, "2026-02-28", "2026-03-01")) found.push(event.text());
+  assert.deepEqual(found, ["first", "last"]);
+});
+
+test("the next key", async () => {
+  const keys = ["k/a", "k/a\x01", "k/b"];
+  for (const key of [...keys, "l"]) await db.put(key, "");
+  for (const [i, key] of ["k/", ...keys].entries()) {
+    assert.equal(await nextKey(db, "k/", key), keys[i]);
+    assert.equal(await db.transact((tx) => nextKeyIn(tx, "k/", key)), keys[i]);
+  }
 });

@@ -1,0 +1,82 @@
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strconv"
+
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// Order is a record that the report adds up.
+type Order struct {
+	Status string `json:"status"`
+	Cents  int64  `json:"cents"`
+}
+
+// Report adds up the orders by status, as they were at one moment.
+// Beyond 10,000 orders, it fails with client.ErrInvalidRequest.
+func Report(ctx context.Context, db *client.Client) (map[string]int64, error) {
+	totals := map[string]int64{}
+	for entry, err := range db.List(ctx, client.ListRequest{Prefix: "order/", Values: true, Atomic: true}) {
+		if err != nil {
+			return nil, err
+		}
+		var order Order
+		if err := json.Unmarshal(entry.Value, &order); err != nil {
+			return nil, err
+		}
+		totals[order.Status] += order.Cents
+	}
+	return totals, nil
+}
+
+// SaveOrder creates or replaces an order, and updates the running totals. After an error, the call can be repeated.
+func SaveOrder(ctx context.Context, db *client.Client, id string, order Order) error {
+	key, err := client.MakeKey("order", id)
+	if err != nil {
+		return err
+	}
+	return db.Transact(ctx, func(tx *client.Tx) error {
+		var old *Order
+		if err := getJSON(tx, key, &old); err != nil {
+			return err
+		}
+		if old != nil {
+			if err := addToTotal(tx, old.Status, -old.Cents); err != nil {
+				return err
+			}
+		}
+		return errors.Join(addToTotal(tx, order.Status, order.Cents), putJSON(tx, key, order))
+	})
+}
+
+func addToTotal(tx *client.Tx, status string, cents int64) error {
+	key, err := client.MakeKey("total", status)
+	if err != nil {
+		return err
+	}
+	tx.Increment(client.IncrementRequest{Key: key, Delta: cents})
+	return nil
+}
+
+// RunningTotals returns the same as Report for any number of orders, and 0 for a status that no order has any more.
+func RunningTotals(ctx context.Context, db *client.Client) (map[string]int64, error) {
+	totals := map[string]int64{}
+	for entry, err := range db.List(ctx, client.ListRequest{Prefix: "total/", Values: true, Atomic: true}) {
+		if err != nil {
+			return nil, err
+		}
+		status, err := lastPart(entry.Key)
+		if err != nil {
+			return nil, err
+		}
+		cents, err := strconv.ParseInt(string(entry.Value), 10, 64)
+		if err != nil {
+			return nil, err
+		}
+		totals[status] = cents
+	}
+	return totals, nil
+}

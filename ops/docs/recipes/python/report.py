@@ -1,0 +1,39 @@
+"""A report: an atomic listing reads a range at one moment, and running totals take over when the range is too large."""
+
+from collections import Counter
+from typing import TypedDict
+
+from pairdb import Client, Transaction, key_prefix, make_key, split_key
+
+
+class Order(TypedDict):
+    status: str
+    cents: int
+
+
+def report(db: Client) -> Counter[str]:
+    """Add up the orders by status, as they were at one moment. Raises InvalidRequest beyond 10,000 orders."""
+    totals: Counter[str] = Counter()
+    for entry in db.range(key_prefix("order"), atomic=True):
+        order = entry.json()
+        totals[order["status"]] += order["cents"]
+    return totals
+
+
+def save_order(db: Client, order_id: str, order: Order) -> None:
+    """Create or replace an order, and update the running totals. After an error, the call can be repeated."""
+
+    def save(tx: Transaction) -> None:
+        if entry := tx.get(make_key("order", order_id)):
+            old = entry.json()
+            tx.increment(make_key("total", old["status"]), -old["cents"])
+        tx.increment(make_key("total", order["status"]), order["cents"])
+        tx.put(make_key("order", order_id), order)
+
+    db.transact(save)
+
+
+def running_totals(db: Client) -> Counter[str]:
+    """Return the same as `report`, for any number of orders."""
+    entries = db.range(key_prefix("total"), atomic=True)
+    return Counter({str(split_key(entry.key)[-1]): entry.json() for entry in entries})
