@@ -57,6 +57,9 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if !slices.Contains(unsupportedReleases(), filepath.Base(release)) {
 			wantVersion4(t, client)
 		}
+		if hasVersion5(release) {
+			wantVersion5(t, client)
+		}
 		if filepath.Base(release) != firstRelease {
 			got := must.Value(client.Transact(t.Context(), transactOnce()))(t)
 			if !got.IsDuplicate || string(got.Results[1].Value) != "5" {
@@ -193,6 +196,9 @@ func TestDataDirectory(t *testing.T) {
 		}
 		if was := readJSON[observed](t, filepath.Join(dir, observedFile)); was.Stamp != 0 {
 			wantStampedKeys(t, node, was)
+		}
+		if hasVersion5(release) {
+			wantPromise(t, node)
 		}
 		// The node has promised the ballot of the lock. After a crash, that holds for every key.
 		done := make(caller, 1)

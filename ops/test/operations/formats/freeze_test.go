@@ -104,7 +104,7 @@ func (r *recording) record(backups string) {
 	r.awaitHint()
 	r.observed.Versions = wantEntries(r.T, r.client, atCrash)
 	writeJSON(r.T, r.stores.path(observedFile), r.observed)
-	r.crashInTransaction()
+	r.crashInTransaction(keyspace)
 }
 
 func (r *recording) start() {
@@ -218,7 +218,8 @@ func (r *recording) awaitHint() {
 }
 
 // crashInTransaction kills all processes after a commit. Slow links keep the locks until then.
-func (r *recording) crashInTransaction() {
+// The nodes also get the promise of another transaction.
+func (r *recording) crashInTransaction(keyspace string) {
 	for _, link := range r.links {
 		link.Slow(100 * time.Millisecond)
 	}
@@ -228,11 +229,14 @@ func (r *recording) crashInTransaction() {
 		{Kind: pb.Step_KIND_READ_RANGE, Range: &pb.KeyRange{Prefix: "page/"}}, // A range needs locks.
 	}}))(r.T)
 	r.coordinator.Kill()
+
+	ballot := time.Now().UnixNano()
 	for _, p := range r.nodes[:2] {
 		node := must.Value(storage.Dial(storage.Options{Address: p.GRPC}))(r.T)
 		if headsOf(r.T, node)[locked].Lock == nil {
 			r.Fatal("the coordinator has unlocked the key before it was killed; try again")
 		}
+		r.leavePromise(node, keyspace, ballot)
 		must.Succeed(r.T, node.Close())
 		p.Kill()
 	}
