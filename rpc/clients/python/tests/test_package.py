@@ -11,11 +11,12 @@ from pairdb import AsyncClient, Client, Entry, Lease, Mirror, Transaction
 from pairdb.testing import Cluster
 
 README = (Path(__file__).parent.parent / "README.md").read_text()
-BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README)
+CLIENTS = (Path(__file__).parents[4] / "ops/docs/clients.md").read_text()
+BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README + CLIENTS)
 
 
 @pytest.mark.parametrize(
-    "code", BLOCKS, ids=["tour", "transact", "mixed_reads", "parts", "service", "asyncio", "codec", "tests"]
+    "code", BLOCKS, ids=["tour", "transact", "parts", "service", "asyncio", "codec", "tests", "mixed_reads"]
 )
 def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsys: pytest.CaptureFixture[str]) -> None:
     """Each block prints what the comments of its print calls say."""
