@@ -473,7 +473,8 @@ func TestDays(t *testing.T) {
 	_, db, ctx := start(t)
 	first := time.Date(2026, 2, 28, 0, 0, 0, 0, time.FixedZone("", 3600))
 	end := first.AddDate(0, 0, 2)
-	for text, at := range map[string]time.Time{"before": first.Add(-1), "first": first, "last": end.Add(-1), "after": end} {
+	times := map[string]time.Time{"before": first.Add(-1), "first": first, "last": end.Add(-1), "after": end}
+	for text, at := range times {
 		must(t, Record(ctx, db, at, "1", text))
 	}
 

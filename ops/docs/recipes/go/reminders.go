@@ -111,7 +111,8 @@ type reminders struct {
 }
 
 func (r *reminders) follow(ctx context.Context, db *client.Client) error {
-	for update, err := range db.Watch(ctx, client.WatchRequest{Tenant: SharedTenant, Prefix: "reminder/", Values: true}) {
+	all := client.WatchRequest{Tenant: SharedTenant, Prefix: "reminder/", Values: true}
+	for update, err := range db.Watch(ctx, all) {
 		if err != nil {
 			return err
 		}
