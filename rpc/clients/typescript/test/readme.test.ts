@@ -40,7 +40,7 @@ test("a run with mixed reads does not commit", async () => {
     const alice = (await tx.get("alice"))!.json<number>();
     if (seen.length === 0) await db.commit({ then: balances(40) });
     seen.push(alice + (await tx.get("bob"))!.json<number>());
-    tx.put("total", seen.at(-1));
+    tx.put("total", seen.at(-1)!);
   });
   assert.deepEqual([seen, (await db.get("total"))?.json()], [[160, 100], 100]);
 });
