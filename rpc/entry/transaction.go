@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -182,7 +183,7 @@ func (t *Transaction) firstKey() string {
 	case len(t.Reads) > 0:
 		return t.Reads[0]
 	case len(t.Ranges) > 0:
-		return t.Ranges[0].CommonPrefix()
+		return strings.ToValidUTF8(t.Ranges[0].CommonPrefix(), "") // The bounds may differ within a character.
 	}
 	return ""
 }

@@ -127,12 +127,16 @@ func isFault(c entry.Code) bool {
 
 // about returns the attributes of a request's span.
 func (t *Tracing) about(tenant, key string, level coord.Level) []attribute.KeyValue {
-	about := []attribute.KeyValue{tenantKey.String(tenant), levelKey.String(level.String())}
+	about := []attribute.KeyValue{tenantKey.String(exportable(tenant)), levelKey.String(level.String())}
 	if t.options.Keys && key != "" {
-		about = append(about, keyKey.String(strings.Clone(key)))
+		about = append(about, keyKey.String(exportable(key)))
 	}
 	return about
 }
+
+// exportable returns a copy of text that may come from a client, as valid UTF-8. A single invalid string would make
+// the export of a whole batch fail, with the spans of all tenants.
+func exportable(text string) string { return strings.Clone(strings.ToValidUTF8(text, "\uFFFD")) }
 
 // withParent returns ctx with the W3C trace context that a client has sent, if that is valid.
 func withParent(ctx context.Context, parent string) context.Context {
@@ -159,7 +163,7 @@ func (t *Tracing) record(r *coord.Trace, parent trace.SpanContext, tenant string
 	steps, left, _ := r.Steps()
 	began := r.Began()
 	outer := trace.ContextWithSpanContext(context.Background(), parent)
-	common := []attribute.KeyValue{semconv.DBSystemNameKey.String("pairdb"), tenantKey.String(tenant)}
+	common := []attribute.KeyValue{semconv.DBSystemNameKey.String("pairdb"), tenantKey.String(exportable(tenant))}
 	if left > 0 {
 		common = append(common, leftOutKey.Int(left))
 	}
@@ -239,7 +243,7 @@ func errorType(err error) string {
 // setError marks a span as failed, unless err is nil.
 func setError(span trace.Span, err error) {
 	if err != nil {
-		span.SetStatus(codes.Error, strings.ToValidUTF8(err.Error(), "\uFFFD"))
+		span.SetStatus(codes.Error, exportable(err.Error()))
 		span.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))
 	}
 }

@@ -62,6 +62,21 @@ func TestOperationsAreSampled(t *testing.T) {
 	}
 }
 
+// A name that is cut within a character must not cost the other spans of its batch.
+func TestPartialCharactersAreExported(t *testing.T) {
+	c := startCollector(t)
+	tracing := openAt(t, c.address, func(o *Options) { o.Keys = true })
+	cut := "é"[:1]
+	for _, names := range [][2]string{{"shop", "cart"}, {cut, "cart"}, {"shop", cut}} {
+		_, end := tracing.Operation(t.Context(), client+"1", "WriteKeyValue", names[0], names[1], coord.Quorum)
+		end(entry.OK, "")
+	}
+	closed(t, tracing)
+	if spans := c.received(); len(spans) != 3 {
+		t.Errorf("received %v, want three spans", spans)
+	}
+}
+
 // Spans contain keys only if configured.
 func TestKeysStayOut(t *testing.T) {
 	for _, keys := range []bool{false, true} {
