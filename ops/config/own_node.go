@@ -57,8 +57,9 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 			`metadata "sqlite" serves one coordinator only: if other machines run this file too, `+
 				`use metadata "postgres"`)
 	}
-	if c.NodeID == coord.AutoNodeID {
-		// The lowest free id would depend on the order of the starts, and give one machine two unrelated names.
+	// The lowest free id would depend on the order of the starts, and give one machine two unrelated names.
+	// But a node's id that looks like a free one may be held by any other coordinator, and the start would fail.
+	if c.NodeID == coord.AutoNodeID && !strings.HasPrefix(id, "coordinator-") {
 		c.NodeID = id
 	}
 	c.StorageNodes[at].Zone = c.Engine.Zone

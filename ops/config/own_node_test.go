@@ -32,6 +32,10 @@ func TestStorageNodeFlagChoosesABlock(t *testing.T) {
 			t.Errorf("with node_id %q, the coordinator is %q, want %q", configured, c.NodeID, want)
 		}
 	}
+	const lookalike = `storage_node "coordinator-2" { address = "localhost:7004" }`
+	if c := mustParse(t, Source{Flags: Flags{StorageNode: "coordinator-2"}}, ownNodes+lookalike); c.NodeID != "auto" {
+		t.Errorf("the coordinator insists on the id %q, which others may take", c.NodeID)
+	}
 	if c := mustParse(t, Source{}, ownNodes); c.OwnNode != nil {
 		t.Errorf("without the flag: %+v", c.OwnNode)
 	}
