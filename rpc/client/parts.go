@@ -17,7 +17,7 @@ import (
 // The format of these keys is in users' data, and must never change. ops/docs/key-format.md defines it.
 
 // Tag is the part of a key that becomes its hash tag. In a tenant with the partition rule "tag", keys with the same
-// Tag share their replicas.
+// Tag share their replicas. A value of your own type is text, even if the type is defined as a Tag, so convert it.
 type Tag string
 
 // MakeKey builds a key from one or more parts. A part is a string, an integer that fits an int64, a time.Time, or a

@@ -105,6 +105,9 @@ func TestKeysTakeOnlyPartsThatTheyCanKeep(t *testing.T) {
 	if key, err := client.MakeKey(name("a"), 1, uint8(2)); key != "a/=a1/=a2" {
 		t.Errorf("got %q, %v", key, err)
 	}
+	if key, err := client.MakeKey(uint64(math.MaxInt64)); key != "=s9223372036854775807" {
+		t.Errorf("got %q, %v", key, err)
+	}
 	for _, part := range []any{
 		nil, true, 1.0, []byte("a"), "\xff", client.Tag("\xff"), uint64(math.MaxInt64 + 1), time.Unix(0, 1),
 	} {

@@ -3,6 +3,7 @@
 import json
 import re
 from datetime import datetime, timedelta, timezone
+from enum import Enum
 from random import Random
 from typing import Any
 
@@ -47,6 +48,18 @@ def test_keys_take_only_parts_that_they_can_keep() -> None:
     key_of("é" * 512)
     with pytest.raises(InvalidRequest, match="1025 bytes"):
         make_key("é" * 512 + "a")
+    with pytest.raises(InvalidRequest, match="1025 bytes"):
+        key_prefix("é" * 512)
+
+
+def test_a_member_of_an_enum_gives_the_key_of_its_value() -> None:
+    class Priority(int, Enum):
+        HIGH = 1
+
+        def __abs__(self) -> "Priority":
+            return self
+
+    assert make_key(Priority.HIGH) == "=a1"
 
 
 def test_random_keys_keep_order_prefix_and_tag() -> None:

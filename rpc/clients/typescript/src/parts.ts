@@ -67,8 +67,9 @@ function encode(part: KeyPart, index: number): string {
     return `{${encodeText(part.text)}}`;
   }
   expect(place, part, ["text, an integer, a Date or a Tag", (value) => tagOf(value) === "Date"]);
-  expect(place, part, ["a year from 1 to 9999", (date) => date.getUTCFullYear() >= 1 && date.getUTCFullYear() <= 9999]);
-  return `@${part.toISOString()}`;
+  const time = new Date(part.getTime()); // A subclass may format itself in its own time zone.
+  expect(place, time, ["a year from 1 to 9999", (date) => date.getUTCFullYear() >= 1 && date.getUTCFullYear() <= 9999]);
+  return `@${time.toISOString()}`;
 }
 
 function encodeText(text: string): string {

@@ -36,6 +36,13 @@ test("keys take only parts that they can keep", () => {
   assert.throws(() => makeKey("é".repeat(512) + "a"), { reason, message: /1025 bytes/ });
 });
 
+test("a subclass of Date gives the key of its moment", () => {
+  class Zoned extends Date {
+    override toISOString = () => "1970-01-01T08:00:00.000+08:00";
+  }
+  assert.equal(makeKey(new Zoned(0)), "@1970-01-01T00:00:00.000Z");
+});
+
 test("random keys keep order, prefix and tag", () => {
   let state = 1n;
   const draw = () => (state = BigInt.asIntN(64, state * 6364136223846793005n + 1442695040888963407n));
