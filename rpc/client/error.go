@@ -115,6 +115,8 @@ type Error struct {
 	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber.
 	// Otherwise Step is nil.
 	Step *int
+	// Key is the key of that operation, if it comes from the function of Client.Transact.
+	Key string
 	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
 	// Current then describes the key at the time of that request.
 	Duplicate bool

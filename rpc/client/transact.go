@@ -83,7 +83,8 @@ func (tx *Tx) withKey(err error) error {
 		return err
 	}
 	named := *failed
-	named.Message = fmt.Sprintf("key %q: %s", tx.request.Then[*failed.Step].Key, failed.Message)
+	named.Key = tx.request.Then[*failed.Step].Key
+	named.Message = fmt.Sprintf("key %q: %s", named.Key, failed.Message)
 	return &named
 }
 

@@ -47,6 +47,9 @@ func TestFailedBoundInAFunctionChangesNothing(t *testing.T) {
 			tx.Increment(client.IncrementRequest{Key: "stock", Delta: 5, Min: &least})
 			return nil
 		})
+		if failure, ok := errors.AsType[*client.Error](err); !ok || failure.Key != "stock" {
+			t.Errorf("got %#v, want an error with the key", err)
+		}
 		if !errors.Is(err, client.ErrOutOfBounds) || !strings.Contains(err.Error(), `"stock"`) || runs != 1 {
 			t.Errorf("%d runs, %v, want one, and an error with the key", runs, err)
 		}

@@ -50,7 +50,7 @@ def test_a_failed_bound_changes_nothing(db: Client) -> None:
 
     with pytest.raises(OutOfBounds, match="'stock'") as failure:
         transact(db, buy)
-    assert (failure.value.outcome, len(runs), contents(db)) == ("not_applied", 1, {})
+    assert (failure.value.key, failure.value.outcome, len(runs), contents(db)) == ("stock", "not_applied", 1, {})
 
 
 def test_changes_apply_in_order(db: Client) -> None:

@@ -66,6 +66,8 @@ export class PairDBError extends Error {
   declare readonly holder?: string;
   /** The index of the step that has ended a transaction. */
   declare readonly step?: number;
+  /** The key of that step, if it comes from the function of `transact`. */
+  declare readonly key?: string;
   /** The error is the stored response to an earlier request with the same idempotency key. */
   declare readonly duplicate?: boolean;
 

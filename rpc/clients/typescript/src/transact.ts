@@ -298,7 +298,8 @@ function withKey(error: unknown, steps: Step[]): unknown {
   if (!hasReason(error, "OUT_OF_BOUNDS", "NOT_A_NUMBER")) return error;
   const step = steps[error.step ?? -1];
   if (!step || !("increment" in step)) return error;
-  return new PairDBError(error.reason, `key ${JSON.stringify(step.increment)}: ${error.message}`, { ...error });
+  const key = step.increment;
+  return new PairDBError(error.reason, `key ${JSON.stringify(key)}: ${error.message}`, { ...error, key });
 }
 
 function rangeTooLarge(): PairDBError {

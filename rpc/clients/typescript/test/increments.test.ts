@@ -27,7 +27,7 @@ test("a failed bound in a function changes nothing", async () => {
     tx.increment("stock", { by: -2, initial: 1, min: 0 });
     tx.increment("stock", { by: 5 });
   });
-  await assert.rejects(buying, { reason: "OUT_OF_BOUNDS", outcome: "not_applied", message: /"stock"/ });
+  await assert.rejects(buying, { reason: "OUT_OF_BOUNDS", outcome: "not_applied", key: "stock", message: /"stock"/ });
   assert.deepEqual([runs, await contents()], [1, {}]);
 });
 

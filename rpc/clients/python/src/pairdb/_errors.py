@@ -21,6 +21,8 @@ class PairDBError(Exception):
     """The id of the request in the coordinator's log."""
     step: int | None = None
     """The index of the step that ended a transaction."""
+    key: str | None = None
+    """The key of that step, if it comes from the function of `transact`."""
     duplicate: bool = False
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False

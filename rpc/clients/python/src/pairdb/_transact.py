@@ -180,6 +180,7 @@ class AsyncTransaction:
             return False
         except (OutOfBounds, NotANumber) as error:  # The caller does not know the indexes of the steps.
             if error.step is not None and isinstance(step := steps[error.step], Increment):
+                error.key = step.key
                 error.args = (f"key {step.key!r}: {error.args[0]}",)
             raise
 
