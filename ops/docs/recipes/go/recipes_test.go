@@ -382,9 +382,9 @@ func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
 	shared := newTenant(t, cluster, SharedTenant)
 	crash := errors.New("crash")
 	crashes := func(_, _ string) error { return crash }
-	passOver := func(do func(tenant, body string) error) (failures error) {
+	passOver := func(do func(tenant, body string) error, patience time.Duration) (failures error) {
 		for reminder, err := range shared.Keys(ctx, "reminder/") {
-			failures = errors.Join(failures, err, FollowUp(ctx, db, reminder, do))
+			failures = errors.Join(failures, err, FollowUp(ctx, db, reminder, do, patience))
 		}
 		return failures
 	}
@@ -393,32 +393,44 @@ func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
 		must(t, AddJob(ctx, tx, db, "default", "never", 0))
 		return crash
 	}))
-	// The worker deletes the first reminder before the job has committed.
-	overtake := sync.OnceFunc(func() { must(t, passOver(crashes)) })
+	// The worker cancels the job of the first run, and waits for that of the second.
+	var patience time.Duration
 	must(t, db.Transact(ctx, func(tx *client.Tx) error {
-		defer overtake()
-		return AddJob(ctx, tx, db, "default", "invoice", 0)
+		must(t, AddJob(ctx, tx, db, "default", "invoice", 0))
+		must(t, passOver(crashes, patience))
+		patience = time.Hour
+		return nil
 	}))
-	equal(t, errors.Is(passOver(crashes), crash), true)
+	equal(t, errors.Is(passOver(crashes, 0), crash), true)
 
 	var done []string
 	must(t, passOver(func(tenant, body string) error {
 		done = append(done, tenant+"="+body)
 		return nil
-	}))
+	}, 0))
 	equal(t, done, []string{"default=invoice"})
 	equal(t, append(stored(t, db, "job/"), stored(t, shared, "")...), nil)
 }
 
-func TestWorkerPassesOverFailingDeletedAndLaterJobs(t *testing.T) {
+func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 	cluster, db, ctx := start(t)
 	shared := newTenant(t, cluster, SharedTenant)
-	for tenant, delay := range map[string]time.Duration{"fails": 0, "leaves": 0, "waits": time.Hour, "works": 0} {
+	delays := map[string]time.Duration{"fails": 0, "frozen": 0, "leaves": 0, "waits": time.Hour, "works": 0}
+	for tenant, delay := range delays {
 		add := func(tx *client.Tx) error { return AddJob(ctx, tx, db, tenant, "invoice", delay) }
 		must(t, newTenant(t, cluster, tenant).Transact(ctx, add))
 	}
-	_, err := pb.NewCoordinatorServiceClient(db.Conn()).DeleteTenant(ctx, &pb.DeleteTenantRequest{TenantId: "leaves"})
+	admin := pb.NewCoordinatorServiceClient(db.Conn())
+	_, err := admin.DeleteTenant(ctx, &pb.DeleteTenantRequest{TenantId: "leaves"})
 	must(t, err)
+	_, err = admin.SetTenant(ctx, &pb.SetTenantRequest{TenantId: "frozen", Frozen: new(true)})
+	must(t, err)
+	for tenant, want := range map[string]error{"leaves": nil, "frozen": client.ErrTenantFrozen} {
+		reminder, err := NextKey(ctx, shared, "reminder/"+tenant+"/", "")
+		must(t, err)
+		err = FollowUp(ctx, db, reminder, func(_, _ string) error { return errors.New("the job has run") }, 0)
+		equal(t, errors.Is(err, want), true)
+	}
 
 	called := make(chan string, 10)
 	running, stop := context.WithCancel(ctx)
@@ -436,11 +448,11 @@ func TestWorkerPassesOverFailingDeletedAndLaterJobs(t *testing.T) {
 	})
 
 	next := pull(t, shared.Watch(ctx, client.WatchRequest{Prefix: "reminder/"}))
-	for len(stored(t, shared, "reminder/")) > 2 {
+	for len(stored(t, shared, "reminder/")) > 3 {
 		next()
 	}
 	left := stored(t, shared, "reminder/")
-	equal(t, strings.Contains(left[0], "/fails/") && strings.Contains(left[1], "/waits/"), true)
+	equal(t, strings.Contains(left[0], "/fails/") && strings.Contains(left[2], "/waits/"), true)
 	equal(t, slices.Sorted(slices.Values([]string{<-called, <-called})), []string{"fails", "works"})
 }
 
@@ -456,6 +468,9 @@ func TestReport(t *testing.T) {
 	totals, err := Report(ctx, db)
 	must(t, err)
 	equal(t, totals, want)
+	ranges, err := ReadTogether(ctx, db, "order/", "total/")
+	must(t, err)
+	equal(t, fmt.Sprint(len(ranges[0]), " ", string(ranges[1][1].Value)), "8 12")
 
 	free := map[string][]byte{}
 	for i := range 9993 {

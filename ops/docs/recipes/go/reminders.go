@@ -13,27 +13,26 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-const (
-	// SharedTenant has the reminders of all customers.
-	SharedTenant = "reminders"
-	// fence is a key in each customer's tenant.
-	fence = "job-fence"
-)
+// SharedTenant has the reminders of all customers.
+const SharedTenant = "reminders"
 
 // AddJob adds a job to a transaction of the tenant. If that commits, the job runs after the delay, which should be
-// longer than the transaction takes. The client db may have any tenant.
+// at least a second. The client db may have any tenant.
 func AddJob(ctx context.Context, tx *client.Tx, db *client.Client, tenant, body string, delay time.Duration) error {
-	// This read must precede the reminder.
-	if _, err := tx.Get(fence); err != nil && !errors.Is(err, client.ErrKeyNotFound) {
-		return err
-	}
 	id := rand.Text()
-	reminder, err := client.MakeKey("reminder", tenant, id)
+	reminder, err := client.MakeKey("reminder", tenant, id, time.Now().Unix())
 	if err != nil {
 		return err
 	}
+	// The transaction commits only while this key is absent.
+	if _, err := tx.Get("cancelled/" + id); err != nil && !errors.Is(err, client.ErrKeyNotFound) {
+		return err
+	}
+	if err := remind(ctx, db, reminder, delay); err != nil {
+		return err
+	}
 	tx.Put("job/"+id, []byte(body))
-	return remind(ctx, db, reminder, delay)
+	return nil
 }
 
 // remind stores the time at which a reminder is due, in Unix seconds.
@@ -45,7 +44,12 @@ func remind(ctx context.Context, db *client.Client, reminder string, delay time.
 
 // Work calls do at least once for each job, until ctx ends or an error occurs. After an error, call Work again.
 func Work(ctx context.Context, db *client.Client, do func(tenant, body string) error) error {
-	ctx, stop := context.WithCancelCause(ctx)
+	lease, err := db.Lease(ctx, client.LeaseRequest{Tenant: SharedTenant, Name: "worker", Wait: true})
+	if err != nil {
+		return err
+	}
+	defer lease.Release() // If the release fails, the lease expires.
+	ctx, stop := context.WithCancelCause(lease.Context())
 	defer stop(nil)
 	all := &reminders{due: map[string]float64{}}
 	go func() { stop(all.follow(ctx, db)) }()
@@ -58,8 +62,8 @@ func Work(ctx context.Context, db *client.Client, do func(tenant, body string) e
 		}
 		for _, reminder := range all.dueNow() {
 			// One customer's trouble must not stop the jobs of the others.
-			if err := FollowUp(ctx, db, reminder, do); err != nil {
-				log.Printf("%s is postponed by a minute: %v", reminder, err)
+			if err := FollowUp(ctx, db, reminder, do, time.Minute); err != nil {
+				log.Printf("%s is postponed: %v", reminder, err)
 				if err := remind(ctx, db, reminder, time.Minute); err != nil {
 					return err
 				}
@@ -68,39 +72,63 @@ func Work(ctx context.Context, db *client.Client, do func(tenant, body string) e
 	}
 }
 
-// FollowUp does the job of a reminder, or makes sure that the job never commits. Only then is the reminder deleted.
-func FollowUp(ctx context.Context, db *client.Client, reminder string, do func(tenant, body string) error) error {
+// FollowUp does the job of a reminder. It cancels a job that has not committed within the time patience.
+func FollowUp(
+	ctx context.Context, db *client.Client, reminder string, do func(tenant, body string) error, patience time.Duration,
+) error {
 	parts, err := client.SplitKey(reminder)
-	if err != nil || len(parts) != 3 {
+	if err != nil || len(parts) != 4 {
 		return errors.Join(fmt.Errorf("%q is no reminder", reminder), err)
 	}
 	tenant := fmt.Sprint(parts[1])
-	key := fmt.Sprint("job/", parts[2])
+	id := fmt.Sprint(parts[2])
+	written, _ := parts[3].(int64)
+	givesUp := time.Since(time.Unix(written, 0)) >= patience
 
-	// If the job's transaction is still running, the fence makes it start again.
-	result, err := db.Commit(ctx, client.TransactRequest{
-		Tenant:  tenant,
-		Compare: []client.Comparison{client.IfAbsent(key)},
-		Then:    []client.Step{{Kind: client.StepIncrement, Key: fence, Delta: 1}},
-	})
+	job, err := db.Read(ctx, client.ReadRequest{Tenant: tenant, Key: "job/" + id})
 	customerHasLeft := errors.Is(err, client.ErrTenantNotFound)
-	if err != nil && !customerHasLeft {
+	switch {
+	case err == nil:
+		err = doJob(ctx, db, tenant, id, job.Value, do)
+	case !customerHasLeft && !errors.Is(err, client.ErrKeyNotFound):
+		return err
+	case !givesUp:
+		return remind(ctx, db, reminder, patience)
+	case customerHasLeft:
+		err = nil
+	default:
+		err = cancelJob(ctx, db, tenant, id)
+	}
+	if err != nil {
 		return err
 	}
-
-	if !customerHasLeft && !result.Matched {
-		job, err := db.Read(ctx, client.ReadRequest{Tenant: tenant, Key: key})
-		if err != nil {
-			return err
-		}
-		if err := do(tenant, string(job.Value)); err != nil {
-			return err
-		}
-		if _, err := db.Write(ctx, client.WriteRequest{Tenant: tenant, Key: key, Delete: true}); err != nil {
-			return err
-		}
-	}
 	_, err = db.Write(ctx, client.WriteRequest{Tenant: SharedTenant, Key: reminder, Delete: true})
+	return err
+}
+
+func doJob(ctx context.Context, db *client.Client, tenant, id string, body []byte, do func(_, _ string) error) error {
+	// Writing the job fails in a frozen tenant, where a finished job could not be deleted.
+	job := client.WriteRequest{Tenant: tenant, Key: "job/" + id, Value: body, IfPresent: true}
+	if _, err := db.Write(ctx, job); err != nil {
+		return err
+	}
+	if err := do(tenant, string(body)); err != nil {
+		return err
+	}
+	_, err := db.Write(ctx, client.WriteRequest{Tenant: tenant, Key: job.Key, Delete: true})
+	return err
+}
+
+// cancelJob makes sure that a job never commits, or fails if the job has committed after all.
+func cancelJob(ctx context.Context, db *client.Client, tenant, id string) error {
+	result, err := db.Commit(ctx, client.TransactRequest{
+		Tenant:  tenant,
+		Compare: []client.Comparison{client.IfAbsent("job/" + id)},
+		Then:    []client.Step{{Kind: client.StepWrite, Key: "cancelled/" + id, TTL: 24 * time.Hour}},
+	})
+	if err == nil && !result.Matched {
+		return errors.New("the job has only just committed")
+	}
 	return err
 }
 

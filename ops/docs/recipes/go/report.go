@@ -32,6 +32,22 @@ func Report(ctx context.Context, db *client.Client) (map[string]int64, error) {
 	return totals, nil
 }
 
+// ReadTogether returns the entries of several prefixes, as they were at one moment.
+// An entry whose value has not fitted into the response is marked Omitted.
+func ReadTogether(ctx context.Context, db *client.Client, prefixes ...string) ([][]client.Entry, error) {
+	var steps []client.Step
+	for _, prefix := range prefixes {
+		keys := client.Range{Prefix: prefix}
+		steps = append(steps, client.Step{Kind: client.StepReadRange, Range: keys, Values: true})
+	}
+	committed, err := db.Commit(ctx, client.TransactRequest{Then: steps})
+	var ranges [][]client.Entry
+	for _, result := range committed.Results {
+		ranges = append(ranges, result.Entries)
+	}
+	return ranges, err
+}
+
 // SaveOrder creates or replaces an order, and updates the running totals. After an error, the call can be repeated.
 func SaveOrder(ctx context.Context, db *client.Client, id string, order Order) error {
 	key, err := client.MakeKey("order", id)

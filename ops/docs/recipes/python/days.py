@@ -8,7 +8,7 @@ from pairdb import Client, Entry, Transaction, make_key
 
 def record(db: Client, at: datetime, event_id: str, text: str) -> None:
     """Store an event. The id tells apart the events of one millisecond."""
-    at -= timedelta(microseconds=at.microsecond % 1000)  # A time in a key has whole milliseconds.
+    at = at.replace(microsecond=at.microsecond // 1000 * 1000)  # A time in a key has whole milliseconds.
     db.put(make_key("event", at, event_id), text)
 
 

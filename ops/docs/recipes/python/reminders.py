@@ -9,47 +9,58 @@ from uuid import uuid4
 from pairdb import Client, Entry, TenantNotFound, Transaction, key_prefix, make_key, split_key
 
 SHARED = "reminders"  # The tenant that has the reminders of all customers.
-FENCE = "job-fence"  # A key in each customer's tenant.
 log = logging.getLogger(__name__)
 
 
 def add_job(tx: Transaction, client: Client, tenant: str, body: str, delay: float = 1) -> None:
     """Add a job to a transaction of `tenant`. If that commits, the job runs after `delay` seconds."""
-    tx.get(FENCE)  # This read must precede the reminder.
     job_id = uuid4().hex
-    client.for_tenant(SHARED).put(make_key("reminder", tenant, job_id), time.time() + delay)
+    tx.get(make_key("cancelled", job_id))  # The transaction commits only while this key is absent.
+    _remind(client, make_key("reminder", tenant, job_id, int(time.time())), delay)
     tx.put(make_key("job", job_id), body)
 
 
 def work(client: Client, do: Callable[[str, str], None], stop: Event) -> None:
     """Call `do(tenant, body)` at least once for each job, until `stop` is set. After an exception, call again."""
     shared = client.for_tenant(SHARED)
-    with shared.mirror(key_prefix("reminder")) as reminders:
+    with shared.lease("worker") as lease, shared.mirror(key_prefix("reminder")) as reminders:
         while not stop.wait(0.5):
-            for key in [key for key, due in reminders.items() if due.json() <= time.time()]:
+            for reminder, due in reminders.items():
+                lease.check()
                 try:
-                    follow_up(client, key, do)
+                    if due.json() <= time.time():
+                        follow_up(client, reminder, do)
                 except Exception:  # One customer's trouble must not stop the jobs of the others.
-                    log.exception("%s is postponed by a minute", key)
-                    shared.put(key, time.time() + 60)
+                    log.exception("%s is postponed", reminder)
+                    _remind(client, reminder, 60)
 
 
-def follow_up(client: Client, reminder: str, do: Callable[[str, str], None]) -> None:
-    """Do the job of a reminder, or make sure that the job never commits. Only then delete the reminder."""
-    _, tenant, job_id = map(str, split_key(reminder))
+def follow_up(client: Client, reminder: str, do: Callable[[str, str], None], patience: float = 60) -> None:
+    """Do the job of a reminder. Cancel a job that has not committed within `patience` seconds."""
+    _, tenant, job_id, written = map(str, split_key(reminder))
     db = client.for_tenant(tenant)
+    gives_up = time.time() >= int(written) + patience
 
-    def find(tx: Transaction) -> Entry | None:
+    def take(tx: Transaction) -> Entry | None:
         job = tx.get(make_key("job", job_id))
-        if job is None:
-            tx.increment(FENCE)  # If the job's transaction is still running, it must start again.
+        if job:
+            tx.put(job.key, job.value)  # This fails in a frozen tenant, where a finished job could not be deleted.
+        elif gives_up:
+            tx.put(make_key("cancelled", job_id), "", ttl=24 * 3600)
         return job
 
     try:
-        job = db.transact(find)
+        job = db.transact(take)
     except TenantNotFound:  # The customer has left.
         job = None
     if job:
         do(tenant, job.text)
         db.delete(job.key)
-    client.for_tenant(SHARED).delete(reminder)
+    if job or gives_up:
+        client.for_tenant(SHARED).delete(reminder)
+    else:
+        _remind(client, reminder, patience)
+
+
+def _remind(client: Client, reminder: str, delay: float) -> None:
+    client.for_tenant(SHARED).put(reminder, time.time() + delay)

@@ -1,9 +1,9 @@
 """A report: an atomic listing reads a range at one moment, and running totals take over when the range is too large."""
 
 from collections import Counter
-from typing import TypedDict
+from typing import TypedDict, cast
 
-from pairdb import Client, Transaction, key_prefix, make_key, split_key
+from pairdb import Client, Entry, GetRange, Range, RangeResult, Transaction, key_prefix, make_key, split_key
 
 
 class Order(TypedDict):
@@ -18,6 +18,12 @@ def report(db: Client) -> Counter[str]:
         order = entry.json()
         totals[order["status"]] += order["cents"]
     return totals
+
+
+def read_together(db: Client, *prefixes: str) -> list[list[Entry]]:
+    """Return the entries of several prefixes, as they were at one moment."""
+    result = db.commit(then=[GetRange(Range(prefix)) for prefix in prefixes])
+    return [found.entries for found in cast(list[RangeResult], result.results)]
 
 
 def save_order(db: Client, order_id: str, order: Order) -> None:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from datetime import date, datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone, tzinfo
 from http.client import HTTPConnection
 from threading import Event
 
@@ -23,7 +23,7 @@ from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
 from reminders import SHARED, add_job, follow_up, work
-from report import report, running_totals, save_order
+from report import read_together, report, running_totals, save_order
 
 
 @pytest.fixture
@@ -276,13 +276,14 @@ def test_jobs_survive_a_slow_or_dead_producer_and_a_dead_worker(db: Client) -> N
     db.create_tenant(SHARED)
     shared = db.for_tenant(SHARED)
     done: list[str] = []
+    patience = iter([0, 3600])
 
     def crash(*_: object) -> None:
         raise RuntimeError("crash")
 
-    def pass_over(do: Callable[[str, str], None]) -> None:
+    def pass_over(do: Callable[[str, str], None], patience: float = 0) -> None:
         for reminder in list(shared.keys("reminder/")):
-            follow_up(db, reminder, do)
+            follow_up(db, reminder, do, patience)
 
     def dead(tx: Transaction) -> None:
         add_job(tx, db, "default", "never")
@@ -290,8 +291,8 @@ def test_jobs_survive_a_slow_or_dead_producer_and_a_dead_worker(db: Client) -> N
 
     def slow(tx: Transaction) -> None:
         add_job(tx, db, "default", "invoice")
-        if not db.get("job-fence"):
-            pass_over(crash)  # The worker deletes the reminder before the job has committed.
+        # The worker cancels the job of the first run, and waits for that of the second.
+        pass_over(crash, next(patience))
 
     with pytest.raises(RuntimeError, match="crash"):
         db.transact(dead)
@@ -322,7 +323,9 @@ def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> No
 
     work(db, do, stop)
     assert sorted(called) == ["a-fails", "d-works"]
-    assert [key.split("/")[1] for key in db.for_tenant(SHARED).keys("reminder/")] == ["a-fails", "c-waits"]
+    assert [key.split("/")[1] for key in db.for_tenant(SHARED).keys("reminder/")] == ["a-fails", "b-leaves", "c-waits"]
+    follow_up(db, next(db.for_tenant(SHARED).keys("reminder/b-leaves/")), do, 0)
+    assert list(db.for_tenant(SHARED).keys("reminder/b-leaves/")) == []
 
 
 def test_report(pairdb_cluster: Cluster, db: Client) -> None:
@@ -332,11 +335,25 @@ def test_report(pairdb_cluster: Cluster, db: Client) -> None:
     for _ in range(2):
         save_order(db, "3", {"status": "paid", "cents": 12})
     assert report(db) == running_totals(db) == Counter(open=70, paid=12)
+    orders, totals = read_together(db, "order/", "total/")
+    assert (len(orders), [total.json() for total in totals]) == (8, [70, 12])
 
     db.put_many({f"order/free-{i}": {"status": "open", "cents": 0} for i in range(9993)}, idempotent=False)
     with pytest.raises(InvalidRequest):
         report(db)
     assert running_totals(db) == Counter(open=70, paid=12)
+
+
+def test_an_event_keeps_its_hour_when_clocks_go_back(db: Client) -> None:
+    class Autumn(tzinfo):
+        def utcoffset(self, at: datetime | None) -> timedelta:
+            return timedelta(hours=1 if at and at.fold else 2)
+
+        def dst(self, at: datetime | None) -> None: ...
+        def tzname(self, at: datetime | None) -> None: ...
+
+    record(db, datetime(2026, 10, 25, 2, 30, tzinfo=Autumn(), fold=1), "1", "")
+    assert list(db.keys("event/")) == ["event/@2026-10-25T01:30:00.000Z/1"]
 
 
 def test_days(db: Client) -> None:

@@ -3,7 +3,7 @@ import { createHmac } from "node:crypto";
 import { type Client, makeKey, type Transaction } from "pairdb";
 
 /** Gives a user an address, or returns false if another user has it. After an error, the call can be repeated. */
-export function setEmail(db: Client, secret: string, userId: string, email: string): Promise<boolean> {
+export function setEmail(db: Client, secret: Uint8Array, userId: string, email: string): Promise<boolean> {
   return db.transact(async (tx) => {
     const owner = await tx.get(ownerKey(secret, email));
     if (owner && owner.text() !== userId) return false;
@@ -15,7 +15,7 @@ export function setEmail(db: Client, secret: string, userId: string, email: stri
 }
 
 /** Frees a user's address. Call this in the transaction that deletes the user. */
-export async function deleteEmail(tx: Transaction, secret: string, userId: string): Promise<void> {
+export async function deleteEmail(tx: Transaction, secret: Uint8Array, userId: string): Promise<void> {
   const old = await tx.get(makeKey("email", userId));
   if (!old) return;
   tx.delete(ownerKey(secret, old.text()));
@@ -23,10 +23,10 @@ export async function deleteEmail(tx: Transaction, secret: string, userId: strin
 }
 
 /** Returns the id of the user who has an address, or undefined. */
-export async function findUser(db: Client, secret: string, email: string): Promise<string | undefined> {
+export async function findUser(db: Client, secret: Uint8Array, email: string): Promise<string | undefined> {
   return (await db.get(ownerKey(secret, email)))?.text();
 }
 
-function ownerKey(secret: string, email: string): string {
+function ownerKey(secret: Uint8Array, email: string): string {
   return makeKey("user-by-email", createHmac("sha256", secret).update(email.toLowerCase()).digest("hex"));
 }

@@ -14,7 +14,7 @@ import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
 import { claim, enqueue, finish } from "./queue.js";
 import { addJob, followUp, SHARED, work } from "./reminders.js";
-import { report, runningTotals, saveOrder } from "./report.js";
+import { readTogether, report, runningTotals, saveOrder } from "./report.js";
 
 const HOUR = 3_600_000;
 const cluster = await startCluster();
@@ -196,33 +196,35 @@ test("booking", async () => {
 });
 
 test("an e-mail address has one user", async () => {
-  const won = await Promise.all([..."01234567"].map((id) => setEmail(db, "secret", id, "Ada@example.com")));
+  const secret = Buffer.from("secret");
+  const won = await Promise.all([..."01234567"].map((id) => setEmail(db, secret, id, "Ada@example.com")));
   assert.equal(won.filter(Boolean).length, 1);
   const ada = String(won.indexOf(true));
-  assert.equal(await findUser(db, "secret", "ada@example.com"), ada);
+  assert.equal(await findUser(db, secret, "ada@example.com"), ada);
   const digest = "d1da3149b0fa35cd09c21c293552aeb73c0085ec04332577adec55eafdee7e0e";
   assert.deepEqual(await stored("user-by-email/"), [`user-by-email/${digest}=${ada}`]);
 
   await cluster.loseResponses(1);
-  for (const _ of [1, 2]) assert.ok(await setEmail(db, "secret", ada, "ada@example.org"));
-  assert.equal(await findUser(db, "secret", "ada@example.org"), ada);
-  assert.equal(await findUser(db, "secret", "ada@example.com"), undefined);
-  await db.transact((tx) => deleteEmail(tx, "secret", ada));
+  for (const _ of [1, 2]) assert.ok(await setEmail(db, secret, ada, "ada@example.org"));
+  assert.equal(await findUser(db, secret, "ada@example.org"), ada);
+  assert.equal(await findUser(db, secret, "ada@example.com"), undefined);
+  await db.transact((tx) => deleteEmail(tx, secret, ada));
   assert.deepEqual(await stored(""), []);
 });
 
 test("jobs survive a slow or dead producer, and a dead worker", async () => {
   const shared = await cluster.newTenant(SHARED);
   const crash = () => Promise.reject(new Error("crash"));
-  async function passOver(doJob: (tenant: string, body: string) => Promise<void>) {
-    for await (const reminder of shared.keys({ prefix: "reminder/" })) await followUp(db, reminder, doJob);
+  async function passOver(doJob: (tenant: string, body: string) => Promise<void>, patience = 0) {
+    for await (const reminder of shared.keys({ prefix: "reminder/" })) await followUp(db, reminder, doJob, patience);
   }
 
   const dead = db.transact((tx) => addJob(tx, db, "default", "never").then(crash));
   await assert.rejects(dead, /crash/);
+  const patience = [0, HOUR]; // The worker cancels the job of the first run, and waits for that of the second.
   await db.transact(async (tx) => {
     await addJob(tx, db, "default", "invoice");
-    if (!(await db.get("job-fence"))) await passOver(crash); // The reminder goes before the job has committed.
+    await passOver(crash, patience.shift());
   });
   await assert.rejects(passOver(crash), /crash/);
   const done: string[] = [];
@@ -248,6 +250,7 @@ test("the worker passes over failing, deleted and later jobs", async () => {
   }
   await work(db, doJob, stop.signal);
   assert.deepEqual(called.sort(), ["a-fails", "d-works"]);
+  for await (const reminder of shared.keys({ prefix: "reminder/b-leaves/" })) await followUp(db, reminder, doJob, 0);
   const left = (await stored("reminder/", shared)).map((key) => key.split("/")[1]);
   assert.deepEqual(left, ["a-fails", "c-waits"]);
 });
@@ -258,6 +261,8 @@ test("report", async () => {
   for (const _ of [1, 2]) await saveOrder(db, "3", { status: "paid", cents: 12 });
   const want = new Map(Object.entries({ open: 70, paid: 12 }));
   assert.deepEqual(await report(db), want);
+  const [orders, totals] = await readTogether(db, "order/", "total/");
+  assert.deepEqual([orders?.length, totals?.map((total) => total.json())], [8, [70, 12]]);
 
   const free = Array.from({ length: 9993 }, (_, i) => [`order/free-${i}`, { status: "open", cents: 0 }] as const);
   await db.putMany(new Map(free), { idempotent: false });

@@ -5,52 +5,52 @@ import { type Client, keyPrefix, makeKey, PairDBError, splitKey, type Transactio
 
 /** The tenant that has the reminders of all customers. */
 export const SHARED = "reminders";
-/** A key in each customer's tenant. */
-const FENCE = "job-fence";
 
 type Do = (tenant: string, body: string) => Promise<void>;
 
-/** A reminder's value is the time at which it is due, in Unix seconds. */
-const secondsIn = (milliseconds: number) => (Date.now() + milliseconds) / 1000;
-
 /** Adds a job to a transaction of `tenant`. If that commits, the job runs after `delay` milliseconds. */
 export async function addJob(tx: Transaction, client: Client, tenant: string, body: string, delay = 1000) {
-  await tx.get(FENCE); // This read must precede the reminder.
   const id = randomUUID();
-  await client.forTenant(SHARED).put(makeKey("reminder", tenant, id), secondsIn(delay));
+  await tx.get(makeKey("cancelled", id)); // The transaction commits only while this key is absent.
+  await remind(client, makeKey("reminder", tenant, id, Math.floor(Date.now() / 1000)), delay);
   tx.put(makeKey("job", id), body);
 }
 
-/** Calls `doJob` at least once for each job, until `signal` aborts. After an error, call it again. */
-export async function work(client: Client, doJob: Do, signal: AbortSignal): Promise<void> {
+/** Calls `doJob` at least once for each job, until `stop` aborts. After an error, call it again. */
+export function work(client: Client, doJob: Do, stop: AbortSignal): Promise<void> {
   const shared = client.forTenant(SHARED);
-  using reminders = await shared.mirror(keyPrefix("reminder"));
-  while (!signal.aborted) {
-    for (const [key] of [...reminders].filter(([, due]) => due.json<number>() <= secondsIn(0))) {
-      try {
-        await followUp(client, key, doJob);
-      } catch (error) {
-        // One customer's trouble must not stop the jobs of the others.
-        console.warn(`${key} is postponed by a minute: ${error}`);
-        await shared.put(key, secondsIn(60_000));
+  return shared.lease("worker", async (lease) => {
+    using reminders = await shared.mirror(keyPrefix("reminder"));
+    for (; !stop.aborted; await sleep(500)) {
+      for (const [reminder, due] of [...reminders]) {
+        lease.signal.throwIfAborted();
+        try {
+          if (due.json<number>() <= Date.now() / 1000) await followUp(client, reminder, doJob);
+        } catch (error) {
+          // One customer's trouble must not stop the jobs of the others.
+          console.warn(`${reminder} is postponed: ${error}`);
+          await remind(client, reminder, 60_000);
+        }
       }
     }
-    await sleep(500);
-  }
+  });
 }
 
-/** Does the job of a reminder, or makes sure that the job never commits. Only then is the reminder deleted. */
-export async function followUp(client: Client, reminder: string, doJob: Do): Promise<void> {
-  const [, tenant, id] = splitKey(reminder) as [string, string, string];
+/** Does the job of a reminder. Cancels a job that has not committed within `patience` milliseconds. */
+export async function followUp(client: Client, reminder: string, doJob: Do, patience = 60_000): Promise<void> {
+  const [, tenant, id, written] = splitKey(reminder) as [string, string, string, bigint];
   const db = client.forTenant(tenant);
+  const givesUp = Date.now() >= Number(written) * 1000 + patience;
 
-  async function find(tx: Transaction) {
+  async function take(tx: Transaction) {
     const job = await tx.get(makeKey("job", id));
-    if (!job) tx.increment(FENCE); // If the job's transaction is still running, it must start again.
+    // Writing the job fails in a frozen tenant, where a finished job could not be deleted.
+    if (job) tx.put(job.key, job.bytes);
+    else if (givesUp) tx.put(makeKey("cancelled", id), "", { ttl: 86_400_000 });
     return job;
   }
 
-  const job = await db.transact(find).catch((error) => {
+  const job = await db.transact(take).catch((error) => {
     const customerHasLeft = error instanceof PairDBError && error.reason === "TENANT_NOT_FOUND";
     if (!customerHasLeft) throw error;
   });
@@ -58,5 +58,11 @@ export async function followUp(client: Client, reminder: string, doJob: Do): Pro
     await doJob(tenant, job.text());
     await db.delete(job.key);
   }
-  await client.forTenant(SHARED).delete(reminder);
+  if (job || givesUp) await client.forTenant(SHARED).delete(reminder);
+  else await remind(client, reminder, patience);
+}
+
+/** Stores the time at which a reminder is due, in Unix seconds. */
+async function remind(client: Client, reminder: string, delay: number): Promise<void> {
+  await client.forTenant(SHARED).put(reminder, (Date.now() + delay) / 1000);
 }

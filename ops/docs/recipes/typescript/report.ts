@@ -1,5 +1,5 @@
 // A report: an atomic listing reads a range at one moment, and running totals take over when the range is too large.
-import { type Client, keyPrefix, makeKey, splitKey } from "pairdb";
+import { type Client, type Entry, keyPrefix, makeKey, splitKey } from "pairdb";
 
 export type Order = { status: string; cents: number };
 
@@ -11,6 +11,12 @@ export async function report(db: Client): Promise<Map<string, number>> {
     totals.set(status, (totals.get(status) ?? 0) + cents);
   }
   return totals;
+}
+
+/** Returns the entries of several prefixes, as they were at one moment. */
+export async function readTogether(db: Client, ...prefixes: string[]): Promise<Entry[][]> {
+  const { results } = await db.commit({ then: prefixes.map((prefix) => ({ getRange: { prefix } })) });
+  return results.map((result) => result.entries!);
 }
 
 /** Creates or replaces an order, and updates the running totals. After an error, the call can be repeated. */
