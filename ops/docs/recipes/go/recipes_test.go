@@ -425,7 +425,7 @@ func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 	must(t, err)
 	_, err = admin.SetTenant(ctx, &pb.SetTenantRequest{TenantId: "frozen", Frozen: new(true)})
 	must(t, err)
-	for tenant, want := range map[string]error{"leaves": nil, "frozen": client.ErrTenantFrozen} {
+	for tenant, want := range map[string]error{"leaves": client.ErrTenantNotFound, "frozen": client.ErrTenantFrozen} {
 		reminder, err := NextKey(ctx, shared, "reminder/"+tenant+"/", "")
 		must(t, err)
 		err = FollowUp(ctx, db, reminder, func(_, _ string) error { return errors.New("the job has run") }, 0)
@@ -448,11 +448,11 @@ func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 	})
 
 	next := pull(t, shared.Watch(ctx, client.WatchRequest{Prefix: "reminder/"}))
-	for len(stored(t, shared, "reminder/")) > 3 {
+	for len(stored(t, shared, "reminder/")) > 4 {
 		next()
 	}
 	left := stored(t, shared, "reminder/")
-	equal(t, strings.Contains(left[0], "/fails/") && strings.Contains(left[2], "/waits/"), true)
+	equal(t, strings.Contains(left[0], "/fails/") && strings.Contains(left[3], "/waits/"), true)
 	equal(t, slices.Sorted(slices.Values([]string{<-called, <-called})), []string{"fails", "works"})
 }
 

@@ -16,7 +16,7 @@ import (
 // SharedTenant has the reminders of all customers.
 const SharedTenant = "reminders"
 
-// AddJob adds a job to a transaction of the tenant. If that commits, the job runs after the delay, which should be
+// AddJob adds a job to a transaction of the tenant. If that commits, the job is due after the delay, which should be
 // at least a second. The client db may have any tenant.
 func AddJob(ctx context.Context, tx *client.Tx, db *client.Client, tenant, body string, delay time.Duration) error {
 	id := rand.Text()
@@ -42,7 +42,7 @@ func remind(ctx context.Context, db *client.Client, reminder string, delay time.
 	return err
 }
 
-// Work calls do at least once for each job, until ctx ends or an error occurs. After an error, call Work again.
+// Work waits for the lease, and then calls do at least once for each job, until ctx ends or an error occurs.
 func Work(ctx context.Context, db *client.Client, do func(tenant, body string) error) error {
 	lease, err := db.Lease(ctx, client.LeaseRequest{Tenant: SharedTenant, Name: "worker", Wait: true})
 	if err != nil {
@@ -86,16 +86,13 @@ func FollowUp(
 	givesUp := time.Since(time.Unix(written, 0)) >= patience
 
 	job, err := db.Read(ctx, client.ReadRequest{Tenant: tenant, Key: "job/" + id})
-	customerHasLeft := errors.Is(err, client.ErrTenantNotFound)
 	switch {
 	case err == nil:
 		err = doJob(ctx, db, tenant, id, job.Value, do)
-	case !customerHasLeft && !errors.Is(err, client.ErrKeyNotFound):
+	case !errors.Is(err, client.ErrKeyNotFound):
 		return err
 	case !givesUp:
 		return remind(ctx, db, reminder, patience)
-	case customerHasLeft:
-		err = nil
 	default:
 		err = cancelJob(ctx, db, tenant, id)
 	}

@@ -6,14 +6,14 @@ from collections.abc import Callable
 from threading import Event
 from uuid import uuid4
 
-from pairdb import Client, Entry, TenantNotFound, Transaction, key_prefix, make_key, split_key
+from pairdb import Client, Entry, Transaction, key_prefix, make_key, split_key
 
 SHARED = "reminders"  # The tenant that has the reminders of all customers.
 log = logging.getLogger(__name__)
 
 
 def add_job(tx: Transaction, client: Client, tenant: str, body: str, delay: float = 1) -> None:
-    """Add a job to a transaction of `tenant`. If that commits, the job runs after `delay` seconds."""
+    """Add a job to a transaction of `tenant`. If that commits, the job is due `delay` seconds from now."""
     job_id = uuid4().hex
     tx.get(make_key("cancelled", job_id))  # The transaction commits only while this key is absent.
     _remind(client, make_key("reminder", tenant, job_id, int(time.time())), delay)
@@ -21,7 +21,7 @@ def add_job(tx: Transaction, client: Client, tenant: str, body: str, delay: floa
 
 
 def work(client: Client, do: Callable[[str, str], None], stop: Event) -> None:
-    """Call `do(tenant, body)` at least once for each job, until `stop` is set. After an exception, call again."""
+    """Wait for the lease, and then call `do(tenant, body)` at least once for each job, until `stop` is set."""
     shared = client.for_tenant(SHARED)
     with shared.lease("worker") as lease, shared.mirror(key_prefix("reminder")) as reminders:
         while not stop.wait(0.5):
@@ -49,13 +49,9 @@ def follow_up(client: Client, reminder: str, do: Callable[[str, str], None], pat
             tx.put(make_key("cancelled", job_id), "", ttl=24 * 3600)
         return job
 
-    try:
-        job = db.transact(take)
-    except TenantNotFound:  # The customer has left.
-        job = None
-    if job:
+    if job := db.transact(take):
         do(tenant, job.text)
-        db.delete(job.key)
+        db.delete(job.key)  # No transaction changes a job's value, so a plain delete is safe.
     if job or gives_up:
         client.for_tenant(SHARED).delete(reminder)
     else:

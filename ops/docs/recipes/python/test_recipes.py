@@ -324,8 +324,6 @@ def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> No
     work(db, do, stop)
     assert sorted(called) == ["a-fails", "d-works"]
     assert [key.split("/")[1] for key in db.for_tenant(SHARED).keys("reminder/")] == ["a-fails", "b-leaves", "c-waits"]
-    follow_up(db, next(db.for_tenant(SHARED).keys("reminder/b-leaves/")), do, 0)
-    assert list(db.for_tenant(SHARED).keys("reminder/b-leaves/")) == []
 
 
 def test_report(pairdb_cluster: Cluster, db: Client) -> None:

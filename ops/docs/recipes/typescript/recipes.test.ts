@@ -250,9 +250,8 @@ test("the worker passes over failing, deleted and later jobs", async () => {
   }
   await work(db, doJob, stop.signal);
   assert.deepEqual(called.sort(), ["a-fails", "d-works"]);
-  for await (const reminder of shared.keys({ prefix: "reminder/b-leaves/" })) await followUp(db, reminder, doJob, 0);
   const left = (await stored("reminder/", shared)).map((key) => key.split("/")[1]);
-  assert.deepEqual(left, ["a-fails", "c-waits"]);
+  assert.deepEqual(left, ["a-fails", "b-leaves", "c-waits"]);
 });
 
 test("report", async () => {

@@ -1,14 +1,14 @@
 // Jobs for many tenants: a job commits in its customer's tenant, and a shared tenant reminds the worker of it.
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, keyPrefix, makeKey, PairDBError, splitKey, type Transaction } from "pairdb";
+import { type Client, keyPrefix, makeKey, splitKey, type Transaction } from "pairdb";
 
 /** The tenant that has the reminders of all customers. */
 export const SHARED = "reminders";
 
 type Do = (tenant: string, body: string) => Promise<void>;
 
-/** Adds a job to a transaction of `tenant`. If that commits, the job runs after `delay` milliseconds. */
+/** Adds a job to a transaction of `tenant`. If that commits, the job is due `delay` milliseconds from now. */
 export async function addJob(tx: Transaction, client: Client, tenant: string, body: string, delay = 1000) {
   const id = randomUUID();
   await tx.get(makeKey("cancelled", id)); // The transaction commits only while this key is absent.
@@ -16,7 +16,7 @@ export async function addJob(tx: Transaction, client: Client, tenant: string, bo
   tx.put(makeKey("job", id), body);
 }
 
-/** Calls `doJob` at least once for each job, until `stop` aborts. After an error, call it again. */
+/** Waits for the lease, and then calls `doJob` at least once for each job, until `stop` aborts. */
 export function work(client: Client, doJob: Do, stop: AbortSignal): Promise<void> {
   const shared = client.forTenant(SHARED);
   return shared.lease("worker", async (lease) => {
@@ -50,13 +50,10 @@ export async function followUp(client: Client, reminder: string, doJob: Do, pati
     return job;
   }
 
-  const job = await db.transact(take).catch((error) => {
-    const customerHasLeft = error instanceof PairDBError && error.reason === "TENANT_NOT_FOUND";
-    if (!customerHasLeft) throw error;
-  });
+  const job = await db.transact(take);
   if (job) {
     await doJob(tenant, job.text());
-    await db.delete(job.key);
+    await db.delete(job.key); // No transaction changes a job's value, so a plain delete is safe.
   }
   if (job || givesUp) await client.forTenant(SHARED).delete(reminder);
   else await remind(client, reminder, patience);
