@@ -118,6 +118,7 @@ func (r *round) judgeBackups(total *tally) {
 	restore := func(tenant string, from ...string) contents {
 		copies++
 		into := fmt.Sprint("copy-", copies)
+		target.Run("tenant", "create", into) // The target has too few nodes for a tenant with five replicas.
 		target.Run(append([]string{"restore", "-tenant", tenant, "-into", into}, from...)...)
 		return dump(t, target.Endpoint, into)
 	}
