@@ -12,7 +12,8 @@
 # The name of this coordinator in vector clocks. Each running coordinator needs
 # its own name. Starting a second one with the same name fails. "auto" takes the
 # lowest free name of the form coordinator-N. With -storage-node, "auto" is the
-# default, and takes the name of that storage node.
+# default, and takes the name of that storage node, unless that name begins with
+# "coordinator-".
 # Environment: COORDINATOR_NODE_ID. Flag: -node-id.
 node_id = "coordinator-1"
 

@@ -20,6 +20,9 @@ type Identity struct {
 // Processes that come and go then reuse a few names, which keeps vector clocks short.
 const AutoNodeID = "auto"
 
+// AutoNodeIDPrefix precedes the number in the ids that AutoNodeID takes.
+const AutoNodeIDPrefix = "coordinator-"
+
 // TopologyStep is a new topology, with the conditions to check and the tenant to change in the same transaction.
 type TopologyStep struct {
 	Next Topology

@@ -95,12 +95,12 @@ func (r *identities) choose(ctx context.Context, nodeID string) (holder, error) 
 	byID := map[string]holder{}
 	for _, h := range all {
 		byID[h.NodeID] = h
-		if nodeID == coord.AutoNodeID && r.succeeds(h) && strings.HasPrefix(h.NodeID, autoPrefix) {
+		if nodeID == coord.AutoNodeID && r.succeeds(h) && strings.HasPrefix(h.NodeID, coord.AutoNodeIDPrefix) {
 			nodeID = h.NodeID
 		}
 	}
 	for n := 1; nodeID == coord.AutoNodeID; n++ {
-		if id := fmt.Sprint(autoPrefix, n); r.free(byID[id]) {
+		if id := fmt.Sprint(coord.AutoNodeIDPrefix, n); r.free(byID[id]) {
 			nodeID = id
 		}
 	}
@@ -108,8 +108,6 @@ func (r *identities) choose(ctx context.Context, nodeID string) (holder, error) 
 	last.NodeID = nodeID
 	return last, err
 }
-
-const autoPrefix = "coordinator-"
 
 // take begins the incarnation after last, or fails with pgx.ErrNoRows if another process was faster.
 func (r *identities) take(ctx context.Context, last holder) (coord.Identity, error) {

@@ -93,7 +93,7 @@ func (s *Store) lockFreeID(ctx context.Context) (nodeID string, lock *flock.Floc
 	}
 }
 
-func numberedID(n int) string { return fmt.Sprintf("coordinator-%d", n) }
+func numberedID(n int) string { return fmt.Sprint(coord.AutoNodeIDPrefix, n) }
 
 // identityPath returns the lock file of a node id. The file name has a hash of the id, because an id may contain
 // any character and be longer than a file name.

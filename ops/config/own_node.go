@@ -59,7 +59,7 @@ func (d *decoder) ownNode(c *Config, f Flags) {
 	}
 	// The lowest free id would depend on the order of the starts, and give one machine two unrelated names.
 	// But a node's id that looks like a free one may be held by any other coordinator, and the start would fail.
-	if c.NodeID == coord.AutoNodeID && !strings.HasPrefix(id, "coordinator-") {
+	if c.NodeID == coord.AutoNodeID && !strings.HasPrefix(id, coord.AutoNodeIDPrefix) {
 		c.NodeID = id
 	}
 	c.StorageNodes[at].Zone = c.Engine.Zone
