@@ -7,6 +7,7 @@ import (
 	"iter"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -404,12 +405,21 @@ func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
 	equal(t, errors.Is(passOver(crashes, 0), crash), true)
 
 	var done []string
-	must(t, passOver(func(tenant, body string) error {
+	record := func(tenant, body string) error {
 		done = append(done, tenant+"="+body)
 		return nil
-	}, 0))
+	}
+	must(t, passOver(record, 0))
 	equal(t, done, []string{"default=invoice"})
 	equal(t, append(stored(t, db, "job/"), stored(t, shared, "")...), nil)
+
+	// A restored job has no reminder.
+	must(t, db.Transact(ctx, func(tx *client.Tx) error { return AddJob(ctx, tx, db, "default", "restored", 0) }))
+	_, err := shared.DeleteRange(ctx, client.Range{Prefix: "reminder/"})
+	must(t, err)
+	must(t, RemindAgain(ctx, db, "default"))
+	must(t, passOver(record, 0))
+	equal(t, done, []string{"default=invoice", "default=restored"})
 }
 
 func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
@@ -440,6 +450,12 @@ func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 	worker.Go(func() {
 		_ = Work(running, db, func(tenant, _ string) error {
 			called <- tenant
+			own := client.ListRequest{Prefix: "reminder/" + tenant, Values: true}
+			for reminder, err := range shared.List(ctx, own) {
+				if due, _ := strconv.ParseFloat(string(reminder.Value), 64); due < float64(time.Now().Unix()+30) {
+					t.Errorf("%q (%v) is not postponed, so its job could kill every worker", reminder.Key, err)
+				}
+			}
 			if tenant == "fails" {
 				return errors.New("crash")
 			}

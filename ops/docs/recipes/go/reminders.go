@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -32,6 +33,24 @@ func AddJob(ctx context.Context, tx *client.Tx, db *client.Client, tenant, body 
 		return err
 	}
 	tx.Put("job/"+id, []byte(body))
+	return nil
+}
+
+// RemindAgain makes all jobs of a tenant due now. An undo, restore or move brings jobs without their reminders.
+// The client db must have that tenant.
+func RemindAgain(ctx context.Context, db *client.Client, tenant string) error {
+	for job, err := range db.Keys(ctx, "job/") {
+		if err != nil {
+			return err
+		}
+		reminder, err := client.MakeKey("reminder", tenant, strings.TrimPrefix(job, "job/"), time.Now().Unix())
+		if err != nil {
+			return err
+		}
+		if err := remind(ctx, db, reminder, 0); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -61,12 +80,12 @@ func Work(ctx context.Context, db *client.Client, do func(tenant, body string) e
 			return context.Cause(ctx)
 		}
 		for _, reminder := range all.dueNow() {
-			// One customer's trouble must not stop the jobs of the others.
+			// Postponing comes first, so that a job that fails, or kills this process, does not stop the others.
+			if err := remind(ctx, db, reminder, time.Minute); err != nil {
+				return err
+			}
 			if err := FollowUp(ctx, db, reminder, do, time.Minute); err != nil {
 				log.Printf("%s is postponed: %v", reminder, err)
-				if err := remind(ctx, db, reminder, time.Minute); err != nil {
-					return err
-				}
 			}
 		}
 	}
@@ -92,7 +111,7 @@ func FollowUp(
 	case !errors.Is(err, client.ErrKeyNotFound):
 		return err
 	case !givesUp:
-		return remind(ctx, db, reminder, patience)
+		return nil // The job may still commit.
 	default:
 		err = cancelJob(ctx, db, tenant, id)
 	}

@@ -29,10 +29,10 @@ def work(client: Client, do: Callable[[str, str], None], stop: Event) -> None:
                 lease.check()
                 try:
                     if due.json() <= time.time():
+                        _remind(client, reminder, 60)  # This comes first, because the job may kill this process.
                         follow_up(client, reminder, do)
                 except Exception:  # One customer's trouble must not stop the jobs of the others.
                     log.exception("%s is postponed", reminder)
-                    _remind(client, reminder, 60)
 
 
 def follow_up(client: Client, reminder: str, do: Callable[[str, str], None], patience: float = 60) -> None:
@@ -54,8 +54,13 @@ def follow_up(client: Client, reminder: str, do: Callable[[str, str], None], pat
         db.delete(job.key)  # No transaction changes a job's value, so a plain delete is safe.
     if job or gives_up:
         client.for_tenant(SHARED).delete(reminder)
-    else:
-        _remind(client, reminder, patience)
+
+
+def remind_again(client: Client, tenant: str) -> None:
+    """Make all jobs of a tenant due now."""
+    for key in client.for_tenant(tenant).keys(key_prefix("job")):
+        _, job_id = split_key(key)
+        _remind(client, make_key("reminder", tenant, job_id, int(time.time())), 0)
 
 
 def _remind(client: Client, reminder: str, delay: float) -> None:

@@ -1,5 +1,6 @@
 """Runs each recipe against a real cluster, with a fault."""
 
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +23,7 @@ from jobs import Job, _count, claim, enqueue, finish
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
-from reminders import SHARED, add_job, follow_up, work
+from reminders import SHARED, add_job, follow_up, remind_again, work
 from report import read_together, report, running_totals, save_order
 
 
@@ -303,6 +304,13 @@ def test_jobs_survive_a_slow_or_dead_producer_and_a_dead_worker(db: Client) -> N
     assert done == ["default=invoice"]
     assert stored(db, "job/") == stored(shared, "") == {}
 
+    # A restored job has no reminder.
+    db.transact(lambda tx: add_job(tx, db, "default", "restored"))
+    shared.delete_range("reminder/")
+    remind_again(db, "default")
+    pass_over(lambda tenant, body: done.append(f"{tenant}={body}"))
+    assert done == ["default=invoice", "default=restored"]
+
 
 def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> None:
     def add(tenant: str, delay: float) -> None:
@@ -316,13 +324,14 @@ def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> No
     called, stop = [], Event()
 
     def do(tenant: str, body: str) -> None:
-        called.append(tenant)
+        (due,) = stored(db.for_tenant(SHARED), f"reminder/{tenant}").values()
+        called.append((tenant, float(due) > time.time() + 30))  # Unless postponed, a job could kill every worker.
         if tenant == "a-fails":
             raise RuntimeError("crash")
         stop.set()
 
     work(db, do, stop)
-    assert sorted(called) == ["a-fails", "d-works"]
+    assert sorted(called) == [("a-fails", True), ("d-works", True)]
     assert [key.split("/")[1] for key in db.for_tenant(SHARED).keys("reminder/")] == ["a-fails", "b-leaves", "c-waits"]
 
 

@@ -13,7 +13,7 @@ import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
 import { claim, enqueue, finish } from "./queue.js";
-import { addJob, followUp, SHARED, work } from "./reminders.js";
+import { addJob, followUp, remindAgain, SHARED, work } from "./reminders.js";
 import { readTogether, report, runningTotals, saveOrder } from "./report.js";
 
 const HOUR = 3_600_000;
@@ -231,6 +231,13 @@ test("jobs survive a slow or dead producer, and a dead worker", async () => {
   await passOver(async (tenant, body) => void done.push(`${tenant}=${body}`));
   assert.deepEqual(done, ["default=invoice"]);
   assert.deepEqual([...(await stored("job/")), ...(await stored("", shared))], []);
+
+  // A restored job has no reminder.
+  await db.transact((tx) => addJob(tx, db, "default", "restored"));
+  await shared.deleteRange({ prefix: "reminder/" });
+  await remindAgain(db, "default");
+  await passOver(async (tenant, body) => void done.push(`${tenant}=${body}`));
+  assert.deepEqual(done, ["default=invoice", "default=restored"]);
 });
 
 test("the worker passes over failing, deleted and later jobs", async () => {
@@ -244,7 +251,10 @@ test("the worker passes over failing, deleted and later jobs", async () => {
   const called: string[] = [];
   const stop = new AbortController();
   async function doJob(tenant: string) {
-    called.push(tenant);
+    const [reminder] = await stored(`reminder/${tenant}`, shared);
+    const due = Number(reminder?.split("=").at(-1));
+    // Unless it is postponed, a job could kill every worker.
+    called.push(due > Date.now() / 1000 + 30 ? tenant : `${tenant}, still due`);
     if (tenant === "a-fails") throw new Error("crash");
     stop.abort();
   }

@@ -25,11 +25,12 @@ export function work(client: Client, doJob: Do, stop: AbortSignal): Promise<void
       for (const [reminder, due] of [...reminders]) {
         lease.signal.throwIfAborted();
         try {
-          if (due.json<number>() <= Date.now() / 1000) await followUp(client, reminder, doJob);
+          if (due.json<number>() > Date.now() / 1000) continue;
+          await remind(client, reminder, 60_000); // This comes first, because the job may kill this process.
+          await followUp(client, reminder, doJob);
         } catch (error) {
           // One customer's trouble must not stop the jobs of the others.
           console.warn(`${reminder} is postponed: ${error}`);
-          await remind(client, reminder, 60_000);
         }
       }
     }
@@ -56,7 +57,14 @@ export async function followUp(client: Client, reminder: string, doJob: Do, pati
     await db.delete(job.key); // No transaction changes a job's value, so a plain delete is safe.
   }
   if (job || givesUp) await client.forTenant(SHARED).delete(reminder);
-  else await remind(client, reminder, patience);
+}
+
+/** Makes all jobs of a tenant due now. An undo, restore or move brings jobs without their reminders. */
+export async function remindAgain(client: Client, tenant: string): Promise<void> {
+  for await (const key of client.forTenant(tenant).keys({ prefix: keyPrefix("job") })) {
+    const [, id] = splitKey(key) as [string, string];
+    await remind(client, makeKey("reminder", tenant, id, Math.floor(Date.now() / 1000)), 0);
+  }
 }
 
 /** Stores the time at which a reminder is due, in Unix seconds. */
