@@ -112,13 +112,13 @@ func (r *round) judgeBackups(total *tally) {
 	}
 	t.Logf("the backup job printed:\n%s", job.Output())
 
-	target := harness.StartDev(t)
+	// A restored tenant keeps its options, and one tenant has five replicas.
+	target := harness.StartConfigured(t, "target", t.TempDir(), "storage { embedded = 5 }")
 	target.Run("restore", "-check", job.place)
 	copies := 0
 	restore := func(tenant string, from ...string) contents {
 		copies++
 		into := fmt.Sprint("copy-", copies)
-		target.Run("tenant", "create", into) // The target has too few nodes for a tenant with five replicas.
 		target.Run(append([]string{"restore", "-tenant", tenant, "-into", into}, from...)...)
 		return dump(t, target.Endpoint, into)
 	}

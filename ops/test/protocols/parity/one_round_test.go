@@ -76,8 +76,8 @@ func TestScriptsWithAKeyOutsideKEYSCanCommitInOneRound(t *testing.T) {
 		redis.expect(fmt.Sprint("GET x -> ", runs), fmt.Sprint("GET y -> ", runs))
 		commits := c.Commits()
 		inOneRound := commits.Paths[coord.PathOneRound]
-		if inOneRound == 0 || inOneRound+commits.Paths[coord.PathContention] != runs {
-			t.Errorf("got %v, want commits in one round, and locks only after refusals", commits)
+		if inOneRound < runs/3 || inOneRound+commits.Paths[coord.PathContention] != runs {
+			t.Errorf("got %v, want a third or more in one round, and locks only after refusals", commits)
 		}
 	})
 }
