@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -146,4 +147,46 @@ func TestWatch_ResumesAfterARegrouping(t *testing.T) {
 		}
 		expect(c, "a partition has changed all replicas", disjoint, true)
 	}}.run(t)
+}
+
+// The coordinators start from a ring in which most keys have other replicas, and at first no majority can correct it.
+func TestCatalog_MetadataGoesBackAcrossARegrouping(t *testing.T) {
+	for _, moment := range []string{"before the upgrade", "before the regrouping", "during the regrouping"} {
+		t.Run(moment, scenario{withoutGroups(7, 3), func(c *cluster.Cluster) {
+			c.Fill("k", 40, "old")
+			dumps := map[string]cluster.Dump{"before the upgrade": c.DumpMetadata()}
+			c.FinishUpgrade()
+			dumps["before the regrouping"] = c.DumpMetadata()
+			slow := c.Node("n1")
+			slow.Intercept(rejectsWrites{slow.Store()})
+			m := c.Regroup()
+			c.AwaitStatus(m, coord.MigrationInProgress)
+			dumps["during the regrouping"] = c.DumpMetadata()
+			slow.Restart()
+			c.Await(m)
+			keys := c.Fill("k", 40, "v")
+
+			restartOn(c, func() {
+				c.RevertMetadata(dumps[moment])
+				for _, n := range c.Members()[3:] {
+					n.Crash()
+				}
+			})
+			for _, key := range keys {
+				request := coord.ReadRequest{Tenant: cluster.Tenant, Key: key}
+				found, err := c.Engine().Transactions.Read(c.Context(), request)
+				if err == nil {
+					expect(c, "value of "+key+" without a majority", string(found.Value), "v")
+				} else {
+					expect(c, key+" is missing without a majority", errors.Is(err, coord.ErrKeyNotFound), false)
+				}
+			}
+
+			c.Heal()
+			c.Until("the store is restored", func() bool { return total(c, restorations) > 0 })
+			c.Converge()
+			expectGroups(c, "after the restoration", threeGroups)
+			expectValues(c, keys, "v")
+		}}.run)
+	}
 }
