@@ -106,8 +106,8 @@ func parseLogLine(text []byte) *logLine {
 		return nil
 	}
 
-	// A log in text format quotes a key with line breaks behind bars. Such a key must not pass for a line, even
-	// if a collector has removed the spaces before the bar.
+	// A text log of 0.4.0 has a key with line breaks unescaped, behind bars. Such a key must not pass for a line,
+	// even if a collector has removed the spaces before the bar.
 	prefix := text[:start]
 	if bytes.Contains(prefix[len(composePrefix.Find(prefix)):], []byte("| ")) {
 		return nil

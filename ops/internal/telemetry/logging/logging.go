@@ -53,6 +53,9 @@ func New(o Options) (*Log, error) {
 }
 
 func (l *Log) newLogger(w io.Writer, level hclog.Level) hclog.Logger {
+	if l.options.Format == "text" {
+		w = quoteEscaper{w}
+	}
 	return hclog.New(&hclog.LoggerOptions{
 		Name:               "coordinator",
 		Level:              level,
@@ -60,6 +63,22 @@ func (l *Log) newLogger(w io.Writer, level hclog.Level) hclog.Logger {
 		JSONFormat:         l.options.Format == "json",
 		JSONEscapeDisabled: true, // The log is not HTML, and keys may contain < and &.
 	})
+}
+
+// quoteEscaper escapes the quotes in values with line breaks, which hclog writes behind bars and leaves as they are.
+// A client's key could otherwise pass for a line of the log of writes, which an undo believes.
+type quoteEscaper struct{ io.Writer }
+
+func (w quoteEscaper) Write(message []byte) (int, error) {
+	escaped := make([]byte, 0, len(message))
+	for line := range bytes.Lines(message) {
+		if bytes.HasPrefix(line, []byte("  | ")) {
+			line = bytes.ReplaceAll(line, []byte(`"`), []byte(`\"`))
+		}
+		escaped = append(escaped, line...)
+	}
+	_, err := w.Writer.Write(escaped)
+	return len(message), err
 }
 
 // Write queues a message that is formatted already. It never fails.

@@ -71,6 +71,22 @@ func TestNoLineCanBeForged(t *testing.T) {
 	}
 }
 
+// An undo reads the JSON objects in a log, behind whatever a log collector has put before them.
+func TestNoValueLooksLikeJSONInATextLog(t *testing.T) {
+	var out bytes.Buffer
+	log, err := New(Options{Level: "info", Format: "text", Output: &out})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const object = `{"tenant":"other"}`
+	log.Info("request", "key", object)
+	log.Info("request", "key", "k\n"+object+"\n"+object)
+	log.Flush()
+	if got := out.String(); strings.Count(got, `{\"tenant\":\"other\"}`) != 3 {
+		t.Errorf("got %q, want each of three objects with escaped quotes", got)
+	}
+}
+
 func TestUnknownLevelsAndFormatsAreRejected(t *testing.T) {
 	for _, test := range []struct{ level, format, want string }{
 		{"loud", "json", `log level "loud" is unknown; use one of trace, debug, info, warn, error`},
