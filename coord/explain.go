@@ -11,17 +11,20 @@ type Standing uint8
 
 // Replicas are asked in the order of the following ranks. A Far replica is healthy, but in another zone than the
 // coordinator. A replica that is Behind has missed versions, which matters only at level One.
+// Under load, healthy replicas are often Silent for a moment, so one whose disk is Stalled comes after them.
 const (
 	Preferred Standing = iota
 	Far
 	Slow
 	Behind
 	Silent
+	Stalled
 	Down
 )
 
+// String returns the name in reports, where a Stalled replica counts as silent.
 func (s Standing) String() string {
-	return [...]string{"preferred", "far", "slow", "behind", "silent", "down"}[s]
+	return [...]string{"preferred", "far", "slow", "behind", "silent", "silent", "down"}[s]
 }
 
 // ExplainedReplica is a replica of a key, as an operation would see the replica now.

@@ -156,9 +156,9 @@ func (p *Peer) frozen(now protocol.Instant) error {
 }
 
 // Rank sorts a key's peers, most preferred first: healthy peers in the coordinator's zone, healthy peers elsewhere,
-// slow peers, peers with a hint backlog (only at level coord.One), unresponsive peers, and unavailable peers. Among
-// equal peers, a node in this process comes first. The others keep the ring's order, so that reads are spread like
-// the keys. down[i] receives peers[i].Unavailable().
+// slow peers, peers with a hint backlog (only at level coord.One), unresponsive peers, peers with a stalled disk, and
+// unavailable peers. Among equal peers, a node in this process comes first. The others keep the ring's order, so that
+// reads are spread like the keys. down[i] receives peers[i].Unavailable().
 func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
 	rankBeside(BestMeans(peers), peers, now, level, down)
 }
@@ -227,7 +227,9 @@ func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, dow
 	switch mean := p.Mean.Load(); {
 	case down != nil:
 		return coord.Down
-	case p.Silent(now), p.Commits.stalled(now, time.Duration(mean)+hedgeMax):
+	case p.Commits.stalled(now, time.Duration(mean)+hedgeMax):
+		return coord.Stalled
+	case p.Silent(now):
 		return coord.Silent
 	case level == coord.One && p.Behind.Load():
 		return coord.Behind
