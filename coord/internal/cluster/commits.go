@@ -13,6 +13,9 @@ import (
 type Commits struct {
 	outstanding atomic.Int64
 	advancedAt  atomic.Int64 // advancedAt is the instant of the last success, or of the first call after idling.
+	// slow remembers a call that has taken too long. A slow disk finishes a batch of calls now and then, and would
+	// look healthy each time.
+	slow Lag
 }
 
 func needsDisk(call *coord.Call) bool {
@@ -30,8 +33,8 @@ func (c *Commits) Begin(now protocol.Instant, call *coord.Call) {
 	}
 }
 
-// End records the end of a call that was passed to Begin.
-func (c *Commits) End(now protocol.Instant, call *coord.Call) {
+// End records the end of a call that was passed to Begin, and that has lasted for took.
+func (c *Commits) End(now protocol.Instant, took time.Duration, call *coord.Call) {
 	if !needsDisk(call) {
 		return
 	}
@@ -39,9 +42,21 @@ func (c *Commits) End(now protocol.Instant, call *coord.Call) {
 	if call.Err == nil {
 		c.advancedAt.Store(int64(now))
 	}
+
+	switch {
+	case took >= protocol.RequestStragglerWait:
+		c.slow.Note(took)
+	case call.Err == nil && call.Kind != coord.CallPrepare: // A promise for one key often needs no sync.
+		c.slow.Clear()
+	}
 }
 
-// stalled reports whether calls are in flight, and none has succeeded for longer than limit.
-func (c *Commits) stalled(now protocol.Instant, limit time.Duration) bool {
-	return c.outstanding.Load() > 0 && int64(now)-c.advancedAt.Load() > int64(limit)
+// delay returns how long the node keeps calls waiting: the time for which none of those in flight has succeeded, or
+// the duration of a recent slow call if that is longer.
+func (c *Commits) delay(now protocol.Instant) time.Duration {
+	delay := c.slow.Waited()
+	if c.outstanding.Load() > 0 {
+		delay = max(delay, time.Duration(int64(now)-c.advancedAt.Load()))
+	}
+	return delay
 }

@@ -157,8 +157,9 @@ func (p *Peer) frozen(now protocol.Instant) error {
 
 // Rank sorts a key's peers, most preferred first: healthy peers in the coordinator's zone, healthy peers elsewhere,
 // slow peers, peers with a hint backlog (only at level coord.One), unresponsive peers, peers with a stalled disk, and
-// unavailable peers. Among equal peers, a node in this process comes first. The others keep the ring's order, so that
-// reads are spread like the keys. down[i] receives peers[i].Unavailable().
+// unavailable peers. Among stalled disks, the shortest delay comes first. Among other equal peers, a node in this
+// process does. The others keep the ring's order, so that reads are spread like the keys. down[i] receives
+// peers[i].Unavailable().
 func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
 	rankBeside(BestMeans(peers), peers, now, level, down)
 }
@@ -170,9 +171,20 @@ func rankBeside(best Means, peers []*Peer, now protocol.Instant, level coord.Lev
 		down[i] = p.Unavailable()
 		class[i] = p.Standing(now, level, best, down[i])
 	}
+	precedes := func(a, b int) bool {
+		switch {
+		case class[a] != class[b]:
+			return class[a] < class[b]
+		case class[a] == coord.Stalled:
+			// A healthy disk stalls for a moment now and then, and must still come before one that takes seconds.
+			return peers[a].Commits.delay(now) < peers[b].Commits.delay(now)
+		}
+		return peers[a].inProcess()
+	}
+
 	// The peers are sorted by insertion, which is stable, and fast for so few.
 	for i := 1; i < len(peers); i++ {
-		for j := i; j > 0 && (class[j] < class[j-1] || (class[j] == class[j-1] && peers[j].inProcess())); j-- {
+		for j := i; j > 0 && precedes(j, j-1); j-- {
 			class[j], class[j-1] = class[j-1], class[j]
 			peers[j], peers[j-1] = peers[j-1], peers[j]
 			down[j], down[j-1] = down[j-1], down[j]
@@ -227,7 +239,7 @@ func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, dow
 	switch mean := p.Mean.Load(); {
 	case down != nil:
 		return coord.Down
-	case p.Commits.stalled(now, time.Duration(mean)+hedgeMax):
+	case p.Commits.delay(now) > time.Duration(mean)+hedgeMax:
 		return coord.Stalled
 	case p.Silent(now):
 		return coord.Silent

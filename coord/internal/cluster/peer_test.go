@@ -72,12 +72,14 @@ func TestRankPrefersThoseThatRespond(t *testing.T) {
 	dead := newPeer("dead", coord.ErrReplicaUnavailable)
 	silent := newPeer("silent", nil)
 	stalled := newPeer("stalled", nil)
+	hiccup := newPeer("hiccup", nil)
 	slow := newPeer("slow", nil)
 	first := newPeer("first", nil)
 	second := newPeer("second", nil)
 	now := protocol.Instant(time.Hour)
 	silent.Sending(now - protocol.Instant(2*protocol.SilentAfter))
 	stalled.Commits.Begin(now.Add(-time.Second), &coord.Call{Kind: coord.CallApply})
+	hiccup.Commits.Begin(now.Add(-2*hedgeMax), &coord.Call{Kind: coord.CallApply})
 	for range 50 {
 		for p, took := range map[*Peer]time.Duration{
 			slow: 20 * time.Millisecond, first: time.Millisecond, second: 2 * time.Millisecond,
@@ -86,17 +88,17 @@ func TestRankPrefersThoseThatRespond(t *testing.T) {
 			p.Responded(now, took, true, nil)
 		}
 	}
-	peers := []*Peer{dead, stalled, silent, slow, second, first}
+	peers := []*Peer{dead, stalled, hiccup, silent, slow, second, first}
 	var down [protocol.MaxTargets]error
 	Rank(peers, now, coord.Quorum, down[:])
 	// Equal peers keep the ring's order, in which second was before first.
-	for i, want := range []*Peer{second, first, slow, silent, stalled, dead} {
+	for i, want := range []*Peer{second, first, slow, silent, hiccup, stalled, dead} {
 		if peers[i] != want {
 			t.Errorf("place %d is %s, want %s", i, peers[i].Node.ID, want.Node.ID)
 		}
 	}
-	if down[5] != coord.ErrReplicaUnavailable || down[4] != nil {
-		t.Errorf("down are %v", down[:6])
+	if down[6] != coord.ErrReplicaUnavailable || down[5] != nil {
+		t.Errorf("down are %v", down[:7])
 	}
 	first.Behind.Store(true)
 	peers = []*Peer{first, second}

@@ -172,7 +172,7 @@ func (out *replicaCall) noteLatency(now protocol.Instant) {
 	// The samples decide when a read is hedged. That threshold would drift if hedged calls fed back into it.
 	isSample := !isApply && !out.send.Hedge && out.Kind != coord.CallReleaseKeys
 	out.peer.Responded(now, took, isSample, out.Err)
-	out.peer.Commits.End(now, &out.Call)
+	out.peer.Commits.End(now, took, &out.Call)
 	if isApply && out.Err == nil && took < protocol.RequestStragglerWait {
 		out.peer.Repairs.Clear() // The node stores versions promptly, so repairs may wait for it again.
 	}

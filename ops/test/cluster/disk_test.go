@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -161,6 +162,33 @@ func TestKV_WritesAvoidStalledDisk(t *testing.T) {
 
 // A write that reached a node before its disk stalled is unsynced too.
 // Its readers must wait without stopping virtual time.
+func TestKV_SlowDiskIsAskedLastUntilItRecovers(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		replicas := func() []coord.ExplainedReplica {
+			x, err := c.Engine().KV.Explain(c.Context(), cluster.Tenant, "k", coord.Quorum)
+			c.Must(err)
+			return x.Replicas
+		}
+		// writeAndSettle returns when no call is in flight that could reveal a slow disk.
+		writeAndSettle := func() {
+			c.Put("k", "v")
+			c.Until("all replicas have responded", func() bool {
+				return !slices.ContainsFunc(replicas(), func(r coord.ExplainedReplica) bool { return r.Outstanding > 0 })
+			})
+		}
+		slow := c.Node(replicas()[0].Node.ID)
+
+		slow.SlowDisk(time.Second)
+		writeAndSettle()
+		expect(c, "last replica", replicas()[2].Node.ID, slow.ID)
+		expect(c, "standing of the slow replica", replicas()[2].Standing, coord.Stalled)
+
+		slow.SlowDisk(0)
+		writeAndSettle()
+		expect(c, "a replica is stalled after the recovery", replicas()[2].Standing == coord.Stalled, false)
+	}}.run(t)
+}
+
 func TestNode_StallCoversQueuedWrites(t *testing.T) {
 	stories := map[string]func(c *cluster.Cluster, n *cluster.Node, write func()){
 		"behind a backup": func(c *cluster.Cluster, n *cluster.Node, write func()) {
