@@ -417,7 +417,7 @@ func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
 	must(t, db.Transact(ctx, func(tx *client.Tx) error { return AddJob(ctx, tx, db, "default", "restored", 0) }))
 	_, err := shared.DeleteRange(ctx, client.Range{Prefix: "reminder/"})
 	must(t, err)
-	must(t, RemindAgain(ctx, db, "default"))
+	must(t, RemindAgain(ctx, shared, "default")) // The client may have any tenant.
 	must(t, passOver(record, 0))
 	equal(t, done, []string{"default=invoice", "default=restored"})
 }

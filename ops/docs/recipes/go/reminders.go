@@ -37,21 +37,30 @@ func AddJob(ctx context.Context, tx *client.Tx, db *client.Client, tenant, body 
 }
 
 // RemindAgain makes all jobs of a tenant due now. An undo, restore or move brings jobs without their reminders.
-// The client db must have that tenant.
 func RemindAgain(ctx context.Context, db *client.Client, tenant string) error {
-	for job, err := range db.Keys(ctx, "job/") {
+	// Unlike List, Commit takes a tenant.
+	page := client.Step{Kind: client.StepReadRange, Range: client.Range{Prefix: "job/", Limit: 1000}}
+	for {
+		result, err := db.Commit(ctx, client.TransactRequest{Tenant: tenant, Then: []client.Step{page}})
 		if err != nil {
 			return err
 		}
-		reminder, err := client.MakeKey("reminder", tenant, strings.TrimPrefix(job, "job/"), time.Now().Unix())
-		if err != nil {
-			return err
+		jobs := result.Results[0]
+		if len(jobs.Entries) == 0 {
+			return nil
 		}
-		if err := remind(ctx, db, reminder, 0); err != nil {
-			return err
+
+		for _, job := range jobs.Entries {
+			reminder, err := client.MakeKey("reminder", tenant, strings.TrimPrefix(job.Key, "job/"), time.Now().Unix())
+			if err != nil {
+				return err
+			}
+			if err := remind(ctx, db, reminder, 0); err != nil {
+				return err
+			}
 		}
+		page.Range.Start = jobs.LastKey + "\x01"
 	}
-	return nil
 }
 
 // remind stores the time at which a reminder is due, in Unix seconds.

@@ -32,7 +32,7 @@ def work(client: Client, do: Callable[[str, str], None], stop: Event) -> None:
                         _remind(client, reminder, 60)  # This comes first, because the job may kill this process.
                         follow_up(client, reminder, do)
                 except Exception:  # One customer's trouble must not stop the jobs of the others.
-                    log.exception("%s is postponed", reminder)
+                    log.exception("%s is not done, and will come up again", reminder)
 
 
 def follow_up(client: Client, reminder: str, do: Callable[[str, str], None], patience: float = 60) -> None:

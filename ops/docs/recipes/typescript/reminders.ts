@@ -30,7 +30,7 @@ export function work(client: Client, doJob: Do, stop: AbortSignal): Promise<void
           await followUp(client, reminder, doJob);
         } catch (error) {
           // One customer's trouble must not stop the jobs of the others.
-          console.warn(`${reminder} is postponed: ${error}`);
+          console.warn(`${reminder} is not done, and will come up again: ${error}`);
         }
       }
     }
