@@ -26,6 +26,12 @@ func needsDisk(call *coord.Call) bool {
 	return false
 }
 
+// hasSynced reports whether a finished call that needsDisk has certainly waited for the disk.
+func hasSynced(call *coord.Call) bool {
+	// A promise for one key is usually made in memory, and a write that has an Age has changed nothing.
+	return call.Err == nil && call.Kind != coord.CallPrepare && call.Age == 0
+}
+
 // Begin records the start of a call of any kind.
 func (c *Commits) Begin(now protocol.Instant, call *coord.Call) {
 	if needsDisk(call) && c.outstanding.Add(1) == 1 {
@@ -46,15 +52,19 @@ func (c *Commits) End(now protocol.Instant, took time.Duration, call *coord.Call
 	switch {
 	case took >= protocol.RequestStragglerWait:
 		c.slow.Note(took)
-	case call.Err == nil && call.Kind != coord.CallPrepare: // A promise for one key often needs no sync.
+	case hasSynced(call):
 		c.slow.Clear()
 	}
 }
 
 // delay returns how long the node keeps calls waiting: the time for which none of those in flight has succeeded, or
 // the duration of a recent slow call if that is longer.
-func (c *Commits) delay(now protocol.Instant) time.Duration {
-	delay := c.slow.Waited()
+func (c *Commits) delay(now protocol.Instant, level coord.Level) time.Duration {
+	var delay time.Duration
+	// A read at level one responds before any write-back, so past slow calls must not send it to a stale or far node.
+	if level != coord.One {
+		delay = c.slow.Waited()
+	}
 	if c.outstanding.Load() > 0 {
 		delay = max(delay, time.Duration(int64(now)-c.advancedAt.Load()))
 	}

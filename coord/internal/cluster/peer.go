@@ -177,7 +177,7 @@ func rankBeside(best Means, peers []*Peer, now protocol.Instant, level coord.Lev
 			return class[a] < class[b]
 		case class[a] == coord.Stalled:
 			// A healthy disk stalls for a moment now and then, and must still come before one that takes seconds.
-			return peers[a].Commits.delay(now) < peers[b].Commits.delay(now)
+			return peers[a].Commits.delay(now, level) < peers[b].Commits.delay(now, level)
 		}
 		return peers[a].inProcess()
 	}
@@ -239,7 +239,7 @@ func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, dow
 	switch mean := p.Mean.Load(); {
 	case down != nil:
 		return coord.Down
-	case p.Commits.delay(now) > time.Duration(mean)+hedgeMax:
+	case p.Commits.delay(now, level) > time.Duration(mean)+hedgeMax:
 		return coord.Stalled
 	case p.Silent(now):
 		return coord.Silent

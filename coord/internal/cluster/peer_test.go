@@ -111,6 +111,32 @@ func TestRankPrefersThoseThatRespond(t *testing.T) {
 	}
 }
 
+func TestOnlyAPromptSyncEndsAStall(t *testing.T) {
+	for name, test := range map[string]struct {
+		next    *coord.Call
+		level   coord.Level
+		stalled bool
+	}{
+		"a write":              {&coord.Call{Kind: coord.CallApply}, coord.Quorum, false},
+		"a repeated write":     {&coord.Call{Kind: coord.CallApply, Age: 1}, coord.Quorum, true},
+		"a failed write":       {&coord.Call{Kind: coord.CallApply, Err: errors.New("no")}, coord.Quorum, true},
+		"a promise":            {&coord.Call{Kind: coord.CallPrepare}, coord.Quorum, true},
+		"a read":               {&coord.Call{Kind: coord.CallRead}, coord.Quorum, true},
+		"a read, at level one": {&coord.Call{Kind: coord.CallRead}, coord.One, false},
+	} {
+		p := &Peer{Replica: idleReplica{}}
+		slow := &coord.Call{Kind: coord.CallApply}
+		p.Commits.Begin(0, slow)
+		p.Commits.End(0, time.Hour, slow)
+		p.Commits.Begin(0, test.next)
+		p.Commits.End(0, time.Millisecond, test.next)
+
+		if stalled := p.Standing(0, test.level, Means{}, nil) == coord.Stalled; stalled != test.stalled {
+			t.Errorf("%s: stalled is %t, want %t", name, stalled, test.stalled)
+		}
+	}
+}
+
 func TestP95Estimate(t *testing.T) {
 	p := &Peer{Replica: idleReplica{}}
 	for i := range 20_000 {

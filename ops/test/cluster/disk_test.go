@@ -160,8 +160,6 @@ func TestKV_WritesAvoidStalledDisk(t *testing.T) {
 	}}.run(t)
 }
 
-// A write that reached a node before its disk stalled is unsynced too.
-// Its readers must wait without stopping virtual time.
 func TestKV_SlowDiskIsAskedLastUntilItRecovers(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		replicas := func() []coord.ExplainedReplica {
@@ -172,9 +170,8 @@ func TestKV_SlowDiskIsAskedLastUntilItRecovers(t *testing.T) {
 		// writeAndSettle returns when no call is in flight that could reveal a slow disk.
 		writeAndSettle := func() {
 			c.Put("k", "v")
-			c.Until("all replicas have responded", func() bool {
-				return !slices.ContainsFunc(replicas(), func(r coord.ExplainedReplica) bool { return r.Outstanding > 0 })
-			})
+			busy := func(r coord.ExplainedReplica) bool { return r.Outstanding > 0 }
+			c.Until("all replicas have responded", func() bool { return !slices.ContainsFunc(replicas(), busy) })
 		}
 		slow := c.Node(replicas()[0].Node.ID)
 
@@ -189,6 +186,8 @@ func TestKV_SlowDiskIsAskedLastUntilItRecovers(t *testing.T) {
 	}}.run(t)
 }
 
+// A write that reached a node before its disk stalled is unsynced too.
+// Its readers must wait without stopping virtual time.
 func TestNode_StallCoversQueuedWrites(t *testing.T) {
 	stories := map[string]func(c *cluster.Cluster, n *cluster.Node, write func()){
 		"behind a backup": func(c *cluster.Cluster, n *cluster.Node, write func()) {
