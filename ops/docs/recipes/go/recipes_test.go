@@ -425,7 +425,9 @@ func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
 func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 	cluster, db, ctx := start(t)
 	shared := newTenant(t, cluster, SharedTenant)
-	delays := map[string]time.Duration{"fails": 0, "frozen": 0, "leaves": 0, "waits": time.Hour, "works": 0}
+	delays := map[string]time.Duration{
+		"works": -time.Hour, "deleted": -time.Minute, "fails": 0, "frozen": 0, "leaves": 0, "waits": time.Hour,
+	}
 	for tenant, delay := range delays {
 		add := func(tx *client.Tx) error { return AddJob(ctx, tx, db, tenant, "invoice", delay) }
 		must(t, newTenant(t, cluster, tenant).Transact(ctx, add))
@@ -459,7 +461,9 @@ func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 			if tenant == "fails" {
 				return errors.New("crash")
 			}
-			return nil
+			// The worker has seen that reminder already.
+			_, err := shared.DeleteRange(ctx, client.Range{Prefix: "reminder/deleted/"})
+			return err
 		})
 	})
 
@@ -469,7 +473,7 @@ func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 	}
 	left := stored(t, shared, "reminder/")
 	equal(t, strings.Contains(left[0], "/fails/") && strings.Contains(left[3], "/waits/"), true)
-	equal(t, slices.Sorted(slices.Values([]string{<-called, <-called})), []string{"fails", "works"})
+	equal(t, []string{<-called, <-called}, []string{"works", "fails"})
 }
 
 func TestReport(t *testing.T) {

@@ -1,11 +1,13 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"log"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -63,14 +65,17 @@ func RemindAgain(ctx context.Context, db *client.Client, tenant string) error {
 	}
 }
 
-// remind stores the time at which a reminder is due, in Unix seconds.
+// dueIn returns the value of a reminder: the time at which it is due, in Unix seconds.
+func dueIn(delay time.Duration) []byte {
+	return fmt.Appendf(nil, "%.3f", float64(time.Now().Add(delay).UnixMilli())/1000)
+}
+
 func remind(ctx context.Context, db *client.Client, reminder string, delay time.Duration) error {
-	due := fmt.Appendf(nil, "%.3f", float64(time.Now().Add(delay).UnixMilli())/1000)
-	_, err := db.Write(ctx, client.WriteRequest{Tenant: SharedTenant, Key: reminder, Value: due})
+	_, err := db.Write(ctx, client.WriteRequest{Tenant: SharedTenant, Key: reminder, Value: dueIn(delay)})
 	return err
 }
 
-// Work waits for the lease, and then calls do at least once for each job, until ctx ends or an error occurs.
+// Work waits for the lease, and then calls do at least once for each job, until ctx, the lease or the watch ends.
 func Work(ctx context.Context, db *client.Client, do func(tenant, body string) error) error {
 	lease, err := db.Lease(ctx, client.LeaseRequest{Tenant: SharedTenant, Name: "worker", Wait: true})
 	if err != nil {
@@ -90,11 +95,13 @@ func Work(ctx context.Context, db *client.Client, do func(tenant, body string) e
 		}
 		for _, reminder := range all.dueNow() {
 			// Postponing comes first, so that a job that fails, or kills this process, does not stop the others.
-			if err := remind(ctx, db, reminder, time.Minute); err != nil {
-				return err
+			next := client.WriteRequest{Tenant: SharedTenant, Key: reminder, Value: dueIn(time.Minute), IfPresent: true}
+			_, err := db.Write(ctx, next)
+			if err == nil {
+				err = FollowUp(ctx, db, reminder, do, time.Minute)
 			}
-			if err := FollowUp(ctx, db, reminder, do, time.Minute); err != nil {
-				log.Printf("%s is postponed: %v", reminder, err)
+			if err != nil {
+				log.Printf("%s is not done: %v", reminder, err)
 			}
 		}
 	}
@@ -159,8 +166,9 @@ func cancelJob(ctx context.Context, db *client.Client, tenant, id string) error 
 
 // reminders is a copy of all reminders, which one watch keeps current.
 type reminders struct {
-	mu  sync.Mutex
-	due map[string]float64
+	mu       sync.Mutex
+	due      map[string]float64
+	complete bool // complete is set once the watch has listed all keys.
 }
 
 func (r *reminders) follow(ctx context.Context, db *client.Client) error {
@@ -173,6 +181,7 @@ func (r *reminders) follow(ctx context.Context, db *client.Client) error {
 		if update.Reset { // The watch lists all keys anew.
 			clear(r.due)
 		}
+		r.complete = !update.Resync
 		for _, change := range update.Changes {
 			if change.Deleted {
 				delete(r.due, change.Key)
@@ -185,14 +194,16 @@ func (r *reminders) follow(ctx context.Context, db *client.Client) error {
 	return ctx.Err()
 }
 
+// dueNow returns the reminders that are due, the earliest first.
 func (r *reminders) dueNow() (keys []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := float64(time.Now().UnixMilli()) / 1000
 	for key, due := range r.due {
-		if due <= now {
+		if r.complete && due <= now {
 			keys = append(keys, key)
 		}
 	}
+	slices.SortFunc(keys, func(a, b string) int { return cmp.Compare(r.due[a], r.due[b]) })
 	return keys
 }

@@ -25,14 +25,15 @@ def work(client: Client, do: Callable[[str, str], None], stop: Event) -> None:
     shared = client.for_tenant(SHARED)
     with shared.lease("worker") as lease, shared.mirror(key_prefix("reminder")) as reminders:
         while not stop.wait(0.5):
-            for reminder, due in reminders.items():
+            # A job is postponed before it runs, and the earliest goes first. So one that crashes starves no other.
+            for reminder, due in sorted(reminders.items(), key=lambda item: item[1].text):
                 lease.check()
                 try:
                     if due.json() <= time.time():
-                        _remind(client, reminder, 60)  # This comes first, because the job may kill this process.
+                        shared.put(reminder, time.time() + 60, if_present=True)  # A deleted reminder stays deleted.
                         follow_up(client, reminder, do)
                 except Exception:  # One customer's trouble must not stop the jobs of the others.
-                    log.exception("%s is not done, and will come up again", reminder)
+                    log.exception("%s is not done", reminder)
 
 
 def follow_up(client: Client, reminder: str, do: Callable[[str, str], None], patience: float = 60) -> None:

@@ -318,7 +318,7 @@ def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> No
         db.for_tenant(tenant).transact(lambda tx: add_job(tx, db, tenant, "invoice", delay))
 
     db.create_tenant(SHARED)
-    for name, seconds in {"a-fails": 0, "b-leaves": 0, "c-waits": 3600, "d-works": 0}.items():
+    for name, seconds in {"a-fails": 0, "b-leaves": 0, "c-waits": 3600, "d-works": -60, "e-deleted": 0}.items():
         add(name, seconds)
     db.delete_tenant("b-leaves")
     called, stop = [], Event()
@@ -328,10 +328,11 @@ def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> No
         called.append((tenant, float(due) > time.time() + 30))  # Unless postponed, a job could kill every worker.
         if tenant == "a-fails":
             raise RuntimeError("crash")
+        db.for_tenant(SHARED).delete_range("reminder/e-deleted/")  # The worker has seen that reminder already.
         stop.set()
 
     work(db, do, stop)
-    assert sorted(called) == [("a-fails", True), ("d-works", True)]
+    assert called == [("d-works", True), ("a-fails", True)]
     assert [key.split("/")[1] for key in db.for_tenant(SHARED).keys("reminder/")] == ["a-fails", "b-leaves", "c-waits"]
 
 

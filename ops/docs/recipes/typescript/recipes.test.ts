@@ -242,7 +242,8 @@ test("jobs survive a slow or dead producer, and a dead worker", async () => {
 
 test("the worker passes over failing, deleted and later jobs", async () => {
   const shared = await cluster.newTenant(SHARED);
-  for (const [tenant, delay] of Object.entries({ "a-fails": 0, "b-leaves": 0, "c-waits": HOUR, "d-works": 0 })) {
+  const delays = { "a-fails": 0, "b-leaves": 0, "c-waits": HOUR, "d-works": -HOUR, "e-deleted": 0 };
+  for (const [tenant, delay] of Object.entries(delays)) {
     const customer = await cluster.newTenant(tenant);
     await customer.transact((tx) => addJob(tx, db, tenant, "invoice", delay));
   }
@@ -256,10 +257,11 @@ test("the worker passes over failing, deleted and later jobs", async () => {
     // Unless it is postponed, a job could kill every worker.
     called.push(due > Date.now() / 1000 + 30 ? tenant : `${tenant}, still due`);
     if (tenant === "a-fails") throw new Error("crash");
+    await shared.deleteRange({ prefix: "reminder/e-deleted/" }); // The worker has seen that reminder already.
     stop.abort();
   }
   await work(db, doJob, stop.signal);
-  assert.deepEqual(called.sort(), ["a-fails", "d-works"]);
+  assert.deepEqual(called, ["d-works", "a-fails"]);
   const left = (await stored("reminder/", shared)).map((key) => key.split("/")[1]);
   assert.deepEqual(left, ["a-fails", "b-leaves", "c-waits"]);
 });

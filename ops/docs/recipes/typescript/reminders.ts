@@ -22,15 +22,16 @@ export function work(client: Client, doJob: Do, stop: AbortSignal): Promise<void
   return shared.lease("worker", async (lease) => {
     using reminders = await shared.mirror(keyPrefix("reminder"));
     for (; !stop.aborted; await sleep(500)) {
-      for (const [reminder, due] of [...reminders]) {
+      // A job is postponed before it runs, and the earliest goes first. So one that crashes starves no other.
+      for (const [reminder, due] of [...reminders].sort(([, a], [, b]) => Number(a.text()) - Number(b.text()))) {
         lease.signal.throwIfAborted();
         try {
           if (due.json<number>() > Date.now() / 1000) continue;
-          await remind(client, reminder, 60_000); // This comes first, because the job may kill this process.
+          await shared.put(reminder, Date.now() / 1000 + 60, { ifPresent: true }); // A deleted reminder stays deleted.
           await followUp(client, reminder, doJob);
         } catch (error) {
           // One customer's trouble must not stop the jobs of the others.
-          console.warn(`${reminder} is not done, and will come up again: ${error}`);
+          console.warn(`${reminder} is not done: ${error}`);
         }
       }
     }
