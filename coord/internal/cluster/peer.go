@@ -146,6 +146,11 @@ func (p *Peer) Silent(now protocol.Instant) bool {
 		now-protocol.Instant(p.respondedAt.Load()) > protocol.Instant(protocol.SilentAfter)
 }
 
+// Stalled reports whether the node keeps calls that need its disk waiting much longer than it usually takes.
+func (p *Peer) Stalled(now protocol.Instant, level coord.Level) bool {
+	return p.Commits.delay(now, level) > time.Duration(p.Mean.Load())+hedgeMax
+}
+
 // frozen returns an error for status reports if the peer has answered no call for at least frozenAfter.
 func (p *Peer) frozen(now protocol.Instant) error {
 	silence := time.Duration(now - protocol.Instant(p.respondedAt.Load()))
@@ -239,7 +244,7 @@ func (p *Peer) Standing(now protocol.Instant, level coord.Level, best Means, dow
 	switch mean := p.Mean.Load(); {
 	case down != nil:
 		return coord.Down
-	case p.Commits.delay(now, level) > time.Duration(mean)+hedgeMax:
+	case p.Stalled(now, level):
 		return coord.Stalled
 	case p.Silent(now):
 		return coord.Silent

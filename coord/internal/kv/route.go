@@ -37,6 +37,7 @@ func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind 
 	targets := r.targetsBuf[:len(r.peers)]
 	for i, peer := range r.peers {
 		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i], Lag: peer.Repairs.Waited()}
+		targets[i].Stalled = peer.Stalled(now, r.level)
 		r.clocks[i] = peer.NodeClock()
 	}
 

@@ -41,6 +41,7 @@ type proposer struct {
 	lead       time.Duration // lead is the margin by which the next ballot exceeds that timestamp (see firstLead).
 	lostRounds int           // lostRounds counts the rounds that ended in a backoff.
 	timeout    time.Duration // timeout is how long a round waits for responses before another round begins.
+	released   coord.Ballot  // released is the last ballot that was given up before it had a proposal.
 	earlier    earlierProposal
 	transfer   valueTransfer
 
@@ -177,6 +178,11 @@ func (p *proposer) reply(phase Phase, i int, resp Response, now Instant, fx *Eff
 	case phase == phaseFound:
 		// A fetch carries no ballot, and can serve a later round than its own.
 		p.fetchReply(i, resp.Held, resp.Err, now, fx)
+	case phase == PhasePrepare && resp.Sent == p.released:
+		// This late promise would hold up all proposers, also the next round of this one.
+		if resp.Err == nil {
+			fx.call(coord.CallRelease, 0, phaseRelease, i)
+		}
 	case resp.Sent != p.ballot.Ballot():
 		// A vote for an earlier ballot must not count towards this round's quorum.
 	case phase == PhasePrepare && p.stage == proposerPreparing:
@@ -189,10 +195,14 @@ func (p *proposer) reply(phase Phase, i int, resp Response, now Instant, fx *Eff
 
 // outgoing returns the version that a call of a phase carries.
 func (p *proposer) outgoing(phase Phase) *coord.Version {
-	if phase == PhasePropose {
+	ballot := p.ballot.Ballot()
+	switch phase {
+	case PhasePropose:
 		return &p.round.proposal
+	case phaseRelease:
+		ballot = p.released
 	}
-	return &coord.Version{Head: coord.Head{Timestamp: p.ballot.Timestamp, Writer: p.ballot.Writer}}
+	return &coord.Version{Head: coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}}
 }
 
 // fail ends the operation with an error. The outcome is in doubt if a change was sent.

@@ -22,7 +22,6 @@ func (p *proposer) propose(next coord.Version, now Instant, fx *Effects) {
 	next.Timestamp = p.ballot.Timestamp
 	next.Writer = p.ballot.Writer
 	p.round.proposal = next
-	p.round.promised = 0 // The proposal ends the replicas' wait, so they need no release.
 	// If this round fails, the next must look for the change in the key's history. A plain write has no entry in
 	// History.Updates, and is found by the version that it had at first.
 	if p.changes && len(next.History.Updates) > 0 {

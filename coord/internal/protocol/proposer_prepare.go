@@ -59,12 +59,14 @@ func outsideFence(fence, ballot int64) bool {
 
 // prepare asks as many replicas for promises as a quorum still needs, or ends the round if too few are left.
 func (p *proposer) prepare(now Instant, fx *Effects) {
-	if p.round.prepares.tally.verdict() == lost {
-		p.lose(&p.round.prepares, "prepare a change", now, fx)
+	prepares := &p.round.prepares
+	// After a split vote, each rival would hold up the others with its promises while it waited for the same replica.
+	if prepares.tally.verdict() == lost || prepares.splitVote(p.Targets) {
+		p.lose(prepares, "prepare a change", now, fx)
 		return
 	}
 	for {
-		i, ok := p.round.prepares.askNeeded()
+		i, ok := prepares.askNeeded()
 		if !ok {
 			return
 		}

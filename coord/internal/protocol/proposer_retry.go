@@ -27,8 +27,7 @@ func (p *proposer) lose(q *quorumCall, what string, now Instant, fx *Effects) {
 	}
 }
 
-// exceed abandons a Paxos round whose ballot is not above the timestamp. The next round follows without a pause, but
-// in a separate event, because all calls in one Effects carry the same ballot.
+// exceed abandons a Paxos round whose ballot is not above the timestamp. The next round follows at once.
 func (p *proposer) exceed(timestamp int64, now Instant, fx *Effects) {
 	p.release(fx)
 	p.above = max(p.above, timestamp)
@@ -62,6 +61,10 @@ func (p *proposer) pauseUntil(next Instant) {
 
 // release tells the replicas that no proposal follows, so that other proposers can prepare the key at once.
 func (p *proposer) release(fx *Effects) {
+	if p.round.proposal.Exists() {
+		return // The proposal ends the replicas' wait.
+	}
+	p.released = p.ballot.Ballot()
 	for i := range p.round.promised.all() {
 		fx.call(coord.CallRelease, 0, phaseRelease, i)
 	}

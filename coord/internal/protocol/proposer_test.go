@@ -74,6 +74,81 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 	}
 }
 
+// preparing returns a proposer that has asked a majority of the replicas for promises.
+func preparing(key *ReplicaPlan) *proposer {
+	p := &proposer{
+		ReplicaPlan: key, hlc: newTestHLC(func() time.Time { return time.Unix(1000, 0) }), chooser: createIt{},
+		deadline: Instant(time.Minute), roundTrip: time.Millisecond,
+	}
+	p.begin(0, new(Effects))
+	return p
+}
+
+// vote passes replica i's promise of a ballot to p, or its rejection, and returns the calls that follow.
+func vote(p *proposer, i int, ballot coord.Ballot, promises bool) []Send {
+	resp := Response{Held: &coord.Version{}, Valued: true, Sent: ballot}
+	if !promises {
+		resp.Err = &coord.PreemptedError{Busy: true}
+	}
+	var fx Effects
+	p.reply(PhasePrepare, i, resp, 0, &fx)
+	return fx.Sends()
+}
+
+func releaseOf(target uint8) []Send {
+	return []Send{{kind: coord.CallRelease, Phase: phaseRelease, Target: target}}
+}
+
+func TestSplitVoteDoesNotWaitForAStalledReplica(t *testing.T) {
+	for stalled, want := range map[bool][]Send{
+		true:  releaseOf(0),
+		false: {{kind: coord.CallPrepare, intent: coord.IntentWrite, Phase: PhasePrepare, Target: 2}},
+	} {
+		key := replicasOf(1, "n1", "n2", "n3")
+		key.Targets[2].Stalled = stalled
+		p := preparing(&key)
+		vote(p, 0, p.ballot.Ballot(), true)
+		if got := vote(p, 1, p.ballot.Ballot(), false); !slices.Equal(got, want) {
+			t.Errorf("stalled %t: got the calls %v, want %v", stalled, got, want)
+		}
+	}
+}
+
+func TestLatePromiseOfALostRoundIsReleased(t *testing.T) {
+	key := replicasOf(1, "n1", "n2", "n3")
+	p := preparing(&key)
+	lost := p.ballot.Ballot()
+	vote(p, 1, lost, false)
+	vote(p, 2, lost, false)
+	p.wake(p.wakeAt(), new(Effects))
+	if p.ballot.Ballot() == lost {
+		t.Fatal("no further round has begun")
+	}
+
+	got := vote(p, 0, lost, true)
+	if released := p.outgoing(phaseRelease).Ballot(); !slices.Equal(got, releaseOf(0)) || released != lost {
+		t.Errorf("got the calls %v for the ballot %v, want a release of %v", got, released, lost)
+	}
+}
+
+// A release would withdraw the warning to reads that the proposal may be under way.
+func TestLatePromiseAfterAProposalIsKept(t *testing.T) {
+	key := replicasOf(1, "n1", "n2", "n3")
+	p := preparing(&key)
+	ballot := p.ballot.Ballot()
+	p.wake(p.wakeAt(), new(Effects)) // The hedge asks the third replica.
+	vote(p, 0, ballot, true)
+	vote(p, 1, ballot, true)
+	var fx Effects
+	for i := range 2 {
+		p.reply(PhasePropose, i, Response{Err: &coord.PreemptedError{}, Sent: ballot}, 0, &fx)
+	}
+
+	if got := append(fx.Sends(), vote(p, 2, ballot, true)...); p.stage != proposerPaused || len(got) > 0 {
+		t.Errorf("got the calls %v in stage %d, want none and a pause", got, p.stage)
+	}
+}
+
 func TestProposalsAgainstTheRulesAreNotSent(t *testing.T) {
 	for want, spoil := range map[string]func(*round){
 		"no quorum":    func(r *round) { r.prepares.tally.yes = FirstN(1) },
@@ -82,11 +157,7 @@ func TestProposalsAgainstTheRulesAreNotSent(t *testing.T) {
 		"not above":    func(r *round) { r.found.Timestamp = time.Unix(2000, 0).UnixNano() },
 	} {
 		key := replicasOf(1, "n1", "n2", "n3")
-		p := proposer{
-			ReplicaPlan: &key, hlc: newTestHLC(func() time.Time { return time.Unix(1000, 0) }), chooser: createIt{},
-			deadline: Instant(time.Minute), roundTrip: time.Millisecond,
-		}
-		p.begin(0, new(Effects))
+		p := preparing(&key)
 		p.round.prepares.tally.yes = FirstN(2)
 		spoil(&p.round)
 

@@ -48,6 +48,20 @@ func (q *quorumCall) recoverable() bool {
 	return t.verdict() != lost
 }
 
+// splitVote reports whether a replica has rejected the ballot, and only a stalled one could still complete the quorum.
+func (q *quorumCall) splitVote(targets []Target) bool {
+	if !q.contested() {
+		return false
+	}
+	t := q.tally
+	for i := range targets {
+		if targets[i].Stalled && !t.yes.has(i) {
+			t.fail(i)
+		}
+	}
+	return t.verdict() == lost
+}
+
 // readmit returns the replicas that were unreachable and are back, and marks these replicas as never asked.
 func (q *quorumCall) readmit(targets []Target) Set {
 	var back Set

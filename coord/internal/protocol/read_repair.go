@@ -60,8 +60,9 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 			return
 		}
 		// After a rejection for a Paxos promise, the quorum may depend on a silent replica, so the wait is limited.
+		// A replica that is known to be stalled is not waited for at all.
 		waiting := r.giveUp.run(now, preemptedWait)
-		if !waiting {
+		if !waiting || r.repairs.splitVote(r.Targets) {
 			_, _, above := r.repairs.preempted()
 			r.contend(above, now, fx)
 		}

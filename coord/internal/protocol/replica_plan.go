@@ -13,6 +13,8 @@ type Target struct {
 	Down error // Down is why the replica should not be asked, or nil.
 	// Lag is how long a recent read has waited for the replica without success (see Read.WaitedInVain), or 0.
 	Lag time.Duration
+	// Stalled is set if the replica is not expected to respond soon to a call that needs its disk.
+	Stalled bool
 }
 
 // ReplicaPlan is the key of an operation, with the replicas that the operation may ask.
