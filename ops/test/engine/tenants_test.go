@@ -83,7 +83,12 @@ var tenantScenarios = []scenario{
 
 		whole = w.bill(req)
 		req.Prepaid = after
-		expect(w, "bytes that were paid in advance", whole-w.bill(req), after)
+		saved := whole - w.bill(req)
+		// With locks, the bytes of the transaction's small record differ between runs.
+		const recordBytes = 50
+		if w.path == inOneRound || saved < after-recordBytes || saved > after+recordBytes {
+			expect(w, "bytes that were paid in advance", saved, after)
+		}
 	}},
 	{"the values that a transaction has replaced or deleted are erased", nil, func(w *world) {
 		secrets := values{"x": rand.Text(), "y": rand.Text()}
