@@ -85,11 +85,8 @@ func preparing(key *ReplicaPlan) *proposer {
 }
 
 // vote passes replica i's promise of a ballot to p, or its rejection, and returns the calls that follow.
-func vote(p *proposer, i int, ballot coord.Ballot, promises bool) []Send {
-	resp := Response{Held: &coord.Version{}, Valued: true, Sent: ballot}
-	if !promises {
-		resp.Err = &coord.PreemptedError{Busy: true}
-	}
+func vote(p *proposer, i int, ballot coord.Ballot, rejection error) []Send {
+	resp := Response{Held: &coord.Version{}, Valued: true, Sent: ballot, Err: rejection}
 	var fx Effects
 	p.reply(PhasePrepare, i, resp, 0, &fx)
 	return fx.Sends()
@@ -100,16 +97,23 @@ func releaseOf(target uint8) []Send {
 }
 
 func TestSplitVoteDoesNotWaitForAStalledReplica(t *testing.T) {
-	for stalled, want := range map[bool][]Send{
-		true:  releaseOf(0),
-		false: {{kind: coord.CallPrepare, intent: coord.IntentWrite, Phase: PhasePrepare, Target: 2}},
+	askThird := []Send{{kind: coord.CallPrepare, intent: coord.IntentWrite, Phase: PhasePrepare, Target: 2}}
+	for name, test := range map[string]struct {
+		stalled   bool
+		rejection coord.PreemptedError
+		want      []Send
+	}{
+		"a split vote":       {true, coord.PreemptedError{Busy: true}, releaseOf(0)},
+		"a healthy replica":  {false, coord.PreemptedError{Busy: true}, askThird},
+		"an overdue promise": {true, coord.PreemptedError{Busy: true, Overdue: true}, askThird},
+		"a higher timestamp": {true, coord.PreemptedError{}, askThird},
 	} {
 		key := replicasOf(1, "n1", "n2", "n3")
-		key.Targets[2].Stalled = stalled
+		key.Targets[2].Stalled = test.stalled
 		p := preparing(&key)
-		vote(p, 0, p.ballot.Ballot(), true)
-		if got := vote(p, 1, p.ballot.Ballot(), false); !slices.Equal(got, want) {
-			t.Errorf("stalled %t: got the calls %v, want %v", stalled, got, want)
+		vote(p, 0, p.ballot.Ballot(), nil)
+		if got := vote(p, 1, p.ballot.Ballot(), &test.rejection); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got the calls %v, want %v", name, got, test.want)
 		}
 	}
 }
@@ -118,14 +122,14 @@ func TestLatePromiseOfALostRoundIsReleased(t *testing.T) {
 	key := replicasOf(1, "n1", "n2", "n3")
 	p := preparing(&key)
 	lost := p.ballot.Ballot()
-	vote(p, 1, lost, false)
-	vote(p, 2, lost, false)
+	vote(p, 1, lost, &coord.PreemptedError{Busy: true})
+	vote(p, 2, lost, &coord.PreemptedError{Busy: true})
 	p.wake(p.wakeAt(), new(Effects))
 	if p.ballot.Ballot() == lost {
 		t.Fatal("no further round has begun")
 	}
 
-	got := vote(p, 0, lost, true)
+	got := vote(p, 0, lost, nil)
 	if released := p.outgoing(phaseRelease).Ballot(); !slices.Equal(got, releaseOf(0)) || released != lost {
 		t.Errorf("got the calls %v for the ballot %v, want a release of %v", got, released, lost)
 	}
@@ -137,14 +141,14 @@ func TestLatePromiseAfterAProposalIsKept(t *testing.T) {
 	p := preparing(&key)
 	ballot := p.ballot.Ballot()
 	p.wake(p.wakeAt(), new(Effects)) // The hedge asks the third replica.
-	vote(p, 0, ballot, true)
-	vote(p, 1, ballot, true)
+	vote(p, 0, ballot, nil)
+	vote(p, 1, ballot, nil)
 	var fx Effects
 	for i := range 2 {
 		p.reply(PhasePropose, i, Response{Err: &coord.PreemptedError{}, Sent: ballot}, 0, &fx)
 	}
 
-	if got := append(fx.Sends(), vote(p, 2, ballot, true)...); p.stage != proposerPaused || len(got) > 0 {
+	if got := append(fx.Sends(), vote(p, 2, ballot, nil)...); p.stage != proposerPaused || len(got) > 0 {
 		t.Errorf("got the calls %v in stage %d, want none and a pause", got, p.stage)
 	}
 }

@@ -48,9 +48,10 @@ func (q *quorumCall) recoverable() bool {
 	return t.verdict() != lost
 }
 
-// splitVote reports whether a replica has rejected the ballot, and only a stalled one could still complete the quorum.
+// splitVote reports whether a rival's round holds a replica, and only a stalled one could still complete the quorum.
+// Other rejections do not count: they may last, and then the stalled replica is the only way around them.
 func (q *quorumCall) splitVote(targets []Target) bool {
-	if !q.contested() {
+	if !slices.ContainsFunc(q.errs[:], isHeldByRival) {
 		return false
 	}
 	t := q.tally
@@ -158,6 +159,12 @@ func (q *quorumCall) contested() bool {
 func isPreempted(err error) bool {
 	_, ok := errors.AsType[*coord.PreemptedError](err)
 	return ok
+}
+
+// isHeldByRival reports whether err is the rejection of a replica that expects another round to end soon.
+func isHeldByRival(err error) bool {
+	rejection, ok := errors.AsType[*coord.PreemptedError](err)
+	return ok && rejection.Busy && !rejection.Overdue
 }
 
 // askOneOf chooses the most preferred unasked candidate, and marks it as asked. It reports false if there is none.

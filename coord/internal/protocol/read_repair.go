@@ -60,7 +60,7 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 			return
 		}
 		// After a rejection for a Paxos promise, the quorum may depend on a silent replica, so the wait is limited.
-		// A replica that is known to be stalled is not waited for at all.
+		// After a split vote, the read goes on to Paxos at once.
 		waiting := r.giveUp.run(now, preemptedWait)
 		if !waiting || r.repairs.splitVote(r.Targets) {
 			_, _, above := r.repairs.preempted()
