@@ -530,6 +530,7 @@ func TestCatalog_GenerationsNeedAMajority(t *testing.T) { generationsNeedAMajori
 // A cancellation is stored without a majority, but is not acknowledged.
 func TestCatalog_ChangeWithinAnEpochWaitsForAMajority(t *testing.T) {
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		c.Fill("k", 20, "v") // Without keys that n4 fails to store, the migration would complete.
 		n4 := c.NewNode()
 		n4.Intercept(cluster.OnlyCatalog{Replica: n4.Store()})
 		c.AwaitStatus(c.Add(n4), coord.MigrationInProgress)
