@@ -356,6 +356,7 @@ func (c *Cluster) SetSkew(skew time.Duration) {
 }
 
 // Heal ends all faults of routes, clocks and disks, and starts every process that is down.
+// It returns when the messages that faults have delayed have arrived.
 func (c *Cluster) Heal() {
 	c.Logf("heal")
 	c.SetLoss(0)
@@ -372,6 +373,9 @@ func (c *Cluster) Heal() {
 		co.SetSkew(0)
 		co.Start()
 	}
+
+	// Requests share work, such as the load of a tenant. So a message from before could still fail a new request.
+	c.network.awaitHeld()
 }
 
 type lockedSource struct {

@@ -101,6 +101,27 @@ type network struct {
 	// cut is the cut of the network that waits for a step of a migration, or nil.
 	cut      atomic.Pointer[plannedCut]
 	releases sync.Map // releases has, by snapshot id, the Cluster.Now at which the first Release was sent.
+
+	mu sync.Mutex
+	// heldUntil is when the last message arrives that SetDelay or SetLateResponses has held up.
+	heldUntil time.Time
+}
+
+// hold notes that a fault holds a message up for d.
+func (n *network) hold(d time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if arrival := time.Now().Add(d); arrival.After(n.heldUntil) {
+		n.heldUntil = arrival
+	}
+}
+
+// awaitHeld waits for the messages that are held up now.
+func (n *network) awaitHeld() {
+	n.mu.Lock()
+	until := n.heldUntil
+	n.mu.Unlock()
+	time.Sleep(time.Until(until))
 }
 
 // latency has a long tail, so that messages overtake each other.
@@ -108,9 +129,13 @@ func (n *network) latency() time.Duration {
 	if n.fixed > 0 {
 		return n.fixed
 	}
-	d := 100*time.Microsecond + upTo(n.rand, 2*time.Millisecond+time.Duration(n.delay.Load()))
+	delay := time.Duration(n.delay.Load())
+	d := 100*time.Microsecond + upTo(n.rand, 2*time.Millisecond+delay)
 	if n.rand.IntN(20) == 0 {
 		d *= 20
+	}
+	if delay > 0 {
+		n.hold(d)
 	}
 	return d
 }
@@ -122,7 +147,9 @@ func (n *network) lateness() time.Duration {
 		return 0
 	}
 	least := 4 * time.Millisecond << n.rand.IntN(9)
-	return least + upTo(n.rand, least)
+	d := least + upTo(n.rand, least)
+	n.hold(d)
+	return d
 }
 
 func (n *network) loses() bool { return n.rand.Int64N(100) < n.loss.Load() }
