@@ -16,10 +16,16 @@ func (w *world) setFrozen(frozen bool) {
 	w.Must(err)
 }
 
-// bill returns the bytes that a charges the tenant for a transaction.
+// bill returns the bytes that a charges the tenant for a transaction. It leaves out open transaction records, because
+// their number depends on timing.
 func (w *world) bill(req request) int64 {
+	const openRecordBytes = 1 + len(coord.TransactionID{})
 	var charged atomic.Int64
-	w.a.Engine().KV.ChargeTo(func(_ string, bytes int) { charged.Add(int64(bytes)) })
+	w.a.Engine().KV.ChargeTo(func(_ string, bytes int) {
+		if bytes != openRecordBytes {
+			charged.Add(int64(bytes))
+		}
+	})
 	w.a.mustTransact(req)
 	time.Sleep(moment)
 	return charged.Load()
@@ -83,12 +89,7 @@ var tenantScenarios = []scenario{
 
 		whole = w.bill(req)
 		req.Prepaid = after
-		saved := whole - w.bill(req)
-		// With locks, the bytes of the transaction's small record differ between runs.
-		const recordBytes = 50
-		if w.path == inOneRound || saved < after-recordBytes || saved > after+recordBytes {
-			expect(w, "bytes that were paid in advance", saved, after)
-		}
+		expect(w, "bytes that were paid in advance", whole-w.bill(req), after)
 	}},
 	{"the values that a transaction has replaced or deleted are erased", nil, func(w *world) {
 		secrets := values{"x": rand.Text(), "y": rand.Text()}
