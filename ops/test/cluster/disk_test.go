@@ -186,6 +186,56 @@ func TestKV_SlowDiskIsAskedLastUntilItRecovers(t *testing.T) {
 	}}.run(t)
 }
 
+// countedPrepares is a wrapper for Intercept that counts the prepares of single keys.
+type countedPrepares struct {
+	coord.Replica
+	count *atomic.Int64
+}
+
+func (r countedPrepares) Do(call *coord.Call) {
+	if call.Kind == coord.CallPrepare {
+		r.count.Add(1)
+	}
+	r.Replica.Do(call)
+}
+
+// The latency is fixed, so that no call is hedged.
+func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
+	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
+		slow := c.Node("n3")
+		slow.SlowDisk(time.Second)
+		c.Put("k", "v")
+		c.Until("n3 counts as stalled", func() bool {
+			last := explain(c, "k").Replicas[2]
+			return last.Node.ID == slow.ID && last.Standing == coord.Stalled
+		})
+		var prepares atomic.Int64
+		slow.Intercept(countedPrepares{slow.Store(), &prepares})
+
+		// A rival's round holds n2, so n1 could form a majority only with n3.
+		promised := make(received)
+		rival := &coord.Call{
+			Kind: coord.CallPrepare, Intent: coord.IntentWrite, Hold: 20 * time.Millisecond,
+			Keyspace: cluster.Tenant, Key: "k", Token: c.Token("k"), Caller: promised,
+		}
+		rival.Version.Timestamp = time.Now().UnixNano()
+		rival.Version.Writer = coord.Writer{ID: "elsewhere", Incarnation: 1}
+		c.Node("n2").Store().Do(rival)
+		<-promised
+		c.Must(rival.Err)
+
+		_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: "k",
+			Update: func(coord.State, time.Time) (coord.Mutation, any) {
+				return coord.Mutation{Kind: coord.MutationDelete}, nil
+			},
+		})
+		c.Must(err)
+		expect(c, "prepares for the slow replica", prepares.Load(), 0)
+		slow.SlowDisk(0)
+	}}.run(t)
+}
+
 // A write that reached a node before its disk stalled is unsynced too.
 // Its readers must wait without stopping virtual time.
 func TestNode_StallCoversQueuedWrites(t *testing.T) {
