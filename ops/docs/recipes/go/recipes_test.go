@@ -422,6 +422,19 @@ func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
 	equal(t, done, []string{"default=invoice", "default=restored"})
 }
 
+func TestRemindAgainReadsEveryPageOfJobs(t *testing.T) {
+	cluster, db, ctx := start(t)
+	shared := newTenant(t, cluster, SharedTenant)
+	jobs := map[string][]byte{}
+	for i := range 1001 {
+		jobs[fmt.Sprint("job/invoice-", i)] = []byte("invoice")
+	}
+	must(t, db.PutMany(ctx, jobs))
+
+	must(t, RemindAgain(ctx, db, "default"))
+	equal(t, len(stored(t, shared, "reminder/default/")), len(jobs))
+}
+
 func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
 	cluster, db, ctx := start(t)
 	shared := newTenant(t, cluster, SharedTenant)

@@ -194,7 +194,7 @@ func (r *reminders) follow(ctx context.Context, db *client.Client) error {
 	return ctx.Err()
 }
 
-// dueNow returns the reminders that are due, the earliest first.
+// dueNow returns the reminders that are due, in the order of their due times.
 func (r *reminders) dueNow() (keys []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -25,7 +25,8 @@ def work(client: Client, do: Callable[[str, str], None], stop: Event) -> None:
     shared = client.for_tenant(SHARED)
     with shared.lease("worker") as lease, shared.mirror(key_prefix("reminder")) as reminders:
         while not stop.wait(0.5):
-            # A job is postponed before it runs, and the earliest goes first. So one that crashes starves no other.
+            # Jobs run in the order of their due times, and are postponed first. So one that crashes starves no other.
+            # The times sort as text, because all have ten digits before the point.
             for reminder, due in sorted(reminders.items(), key=lambda item: item[1].text):
                 lease.check()
                 try:

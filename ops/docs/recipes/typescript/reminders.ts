@@ -22,7 +22,7 @@ export function work(client: Client, doJob: Do, stop: AbortSignal): Promise<void
   return shared.lease("worker", async (lease) => {
     using reminders = await shared.mirror(keyPrefix("reminder"));
     for (; !stop.aborted; await sleep(500)) {
-      // A job is postponed before it runs, and the earliest goes first. So one that crashes starves no other.
+      // Jobs run in the order of their due times, and are postponed first. So one that crashes starves no other.
       for (const [reminder, due] of [...reminders].sort(([, a], [, b]) => Number(a.text()) - Number(b.text()))) {
         lease.signal.throwIfAborted();
         try {
