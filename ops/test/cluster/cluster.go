@@ -356,7 +356,7 @@ func (c *Cluster) SetSkew(skew time.Duration) {
 }
 
 // Heal ends all faults of routes, clocks and disks, and starts every process that is down.
-// It returns when the messages that faults have delayed have arrived.
+// It returns when the messages that faults have delayed have arrived. Their requests may need a moment more.
 func (c *Cluster) Heal() {
 	c.Logf("heal")
 	c.SetLoss(0)

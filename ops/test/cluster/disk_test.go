@@ -209,8 +209,10 @@ func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
 			last := explain(c, "k").Replicas[2]
 			return last.Node.ID == slow.ID && last.Standing == coord.Stalled
 		})
-		var prepares atomic.Int64
-		slow.Intercept(countedPrepares{slow.Store(), &prepares})
+		held := c.Node("n2")
+		var toSlow, toHeld atomic.Int64
+		slow.Intercept(countedPrepares{slow.Store(), &toSlow})
+		held.Intercept(countedPrepares{held.Store(), &toHeld})
 
 		// A rival's round holds n2, so n1 could form a majority only with n3.
 		promised := make(received)
@@ -220,7 +222,7 @@ func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
 		}
 		rival.Version.Timestamp = time.Now().UnixNano()
 		rival.Version.Writer = coord.Writer{ID: "elsewhere", Incarnation: 1}
-		c.Node("n2").Store().Do(rival)
+		held.Store().Do(rival)
 		<-promised
 		c.Must(rival.Err)
 
@@ -231,7 +233,8 @@ func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
 			},
 		})
 		c.Must(err)
-		expect(c, "prepares for the slow replica", prepares.Load(), 0)
+		expect(c, "the update has started over", toHeld.Load() > 1, true)
+		expect(c, "prepares for the slow replica", toSlow.Load(), 0)
 		slow.SlowDisk(0)
 	}}.run(t)
 }

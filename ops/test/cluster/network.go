@@ -73,7 +73,13 @@ const (
 func (r *Route) carry(ctx context.Context, d direction) bool {
 	time.Sleep(r.cluster.network.latency() + time.Duration(r.distance.Load()))
 	if d == response {
-		time.Sleep(r.cluster.network.lateness())
+		// A caller gives up on a late response when its time is up, and may then ask elsewhere.
+		if late := r.cluster.network.lateness(); late > 0 {
+			inTime := sleep(ctx, late)
+			if !inTime {
+				return false
+			}
+		}
 	}
 	reach, changed := r.state()
 	if reach == Silent || (reach == OneWay && d == response) {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,4 +38,19 @@ func TestHarness_HealAwaitsDelayedMessages(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestHarness_LateResponseDoesNotOutlastItsCall(t *testing.T) {
+	InVirtualTime(t, func(t *testing.T) {
+		const latency = time.Millisecond
+		c := New(t, Config{Latency: latency})
+		route := newRoute(c, "here", "there")
+		c.SetLateResponses(100)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 2*latency)
+		defer cancel()
+		if route.carry(ctx, response) {
+			t.Error("the response has arrived after the end of its call")
+		}
+	})
 }
