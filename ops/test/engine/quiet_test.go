@@ -241,7 +241,10 @@ func TestEngine_QuietMonth(t *testing.T) {
 		q.liveWeek(t)
 		last := q.liveWeek(t)
 		if virtualtime.RaceDetector {
-			delete(last, "allocated bytes") // The detector makes pools drop their items at random.
+			// With the detector, pools drop their items at random, and reading a block allocates.
+			// The nodes read hardly any blocks in the second week.
+			delete(last, "allocated bytes")
+			delete(last, "allocations")
 		}
 		for _, name := range slices.Sorted(maps.Keys(last)) {
 			if last[name] > early[name]+early[name]/10+slack[name] {
