@@ -28,6 +28,8 @@ type link struct {
 	session   atomic.Pointer[nodeProcess] // whose disk was checked
 	heartbeat atomic.Pointer[coord.Heartbeat]
 	synced    atomic.Uint64 // the highest that the node has reported
+
+	requests, responses sequence
 }
 
 func newLink(owner *process, route *Route, node *Node, target coord.StorageNode) *link {
@@ -110,19 +112,29 @@ func (l *link) witness(synced uint64) {
 	}
 }
 
-// finished receives a call from a node.
-type finished chan struct{}
+// reply receives a call from a node.
+type reply struct {
+	responses *sequence
+	turn      chan *turn // turn has room for the one that Done sends.
+}
 
-func (f finished) Done(*coord.Call) { close(f) }
+func (r reply) Done(call *coord.Call) { r.turn <- r.responses.next(call.Kind) }
+
+// served is a call that a node has finished, with the turn of its response.
+type served struct {
+	*coord.Call
+	turn *turn
+}
 
 func (l *link) Do(call *coord.Call) {
 	sent := *call
-	done := make(finished)
+	done := reply{&l.responses, make(chan *turn, 1)}
 	sent.Version.Value = bytes.Clone(call.Version.Value)
 	sent.Version.Clock = slices.Clone(call.Version.Clock)
 	sent.Round = cloneRound(call.Round)
 	sent.Owned = true
 	sent.Caller = done
+	requestTurn := l.requests.next(call.Kind)
 	net := &l.route.cluster.network
 	net.workers.start(func() {
 		ctx := context.Background()
@@ -131,16 +143,16 @@ func (l *link) Do(call *coord.Call) {
 			ctx, cancel = context.WithDeadline(ctx, sent.Deadline)
 			defer cancel()
 		}
-		var got *coord.Call
+		var got served
 		err := net.carryCall(ctx, l, call, func() (err error) {
-			got, err = exchange(ctx, l, access{}, func(_ context.Context, r coord.Replica) (*coord.Call, error) {
-				r.Do(&sent)
-				<-done
-				return &sent, sent.Err
+			got, err = exchange(ctx, l, access{}, func(_ context.Context, r coord.Replica) (served, error) {
+				requestTurn.deliver(func() { r.Do(&sent) })
+				responseTurn := <-done.turn
+				return served{&sent, responseTurn}, sent.Err
 			})
 			return err
 		})
-		if got != nil {
+		if got.Call != nil {
 			call.Held = got.Held
 			call.Valued = got.Valued
 			call.Promise = got.Promise
@@ -150,7 +162,7 @@ func (l *link) Do(call *coord.Call) {
 			call.Undecided = got.Undecided
 			call.OldestPriority = got.OldestPriority
 		}
-		call.Finish(err)
+		got.turn.deliver(func() { call.Finish(err) })
 	})
 }
 

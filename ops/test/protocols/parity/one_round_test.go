@@ -60,9 +60,8 @@ func TestTransactionsOfEveryKindCommitInOneRound(t *testing.T) {
 	})
 }
 
-// Such a script needs several rounds to discover its keys. This network may let a round overtake the release of the
-// one before. The round is then refused, and after two refusals the script rightly takes locks.
-func TestScriptsWithAKeyOutsideKEYSCanCommitInOneRound(t *testing.T) {
+// Such a script needs several rounds to discover its keys, each of which follows the release of the one before.
+func TestScriptsWithAKeyOutsideKEYSCommitInOneRound(t *testing.T) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t, cluster.Config{Latency: time.Millisecond}, 1)
 		redis := connectRedis(newSite(t, c, c.Engine(), settings{}), "").(*redisClient)
@@ -74,10 +73,8 @@ func TestScriptsWithAKeyOutsideKEYSCanCommitInOneRound(t *testing.T) {
 		}
 
 		redis.expect(fmt.Sprint("GET x -> ", runs), fmt.Sprint("GET y -> ", runs))
-		commits := c.Commits()
-		inOneRound := commits.Paths[coord.PathOneRound]
-		if inOneRound < runs/3 || inOneRound+commits.Paths[coord.PathContention] != runs {
-			t.Errorf("got %v, want a third or more in one round, and locks only after refusals", commits)
+		if commits := c.Commits(); commits.Paths[coord.PathOneRound] != runs {
+			t.Errorf("got %v, want all in one round", commits)
 		}
 	})
 }

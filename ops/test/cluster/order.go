@@ -1,0 +1,50 @@
+package cluster
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// sequence keeps the messages of multi-key rounds, in one direction of a link, in the order of a real connection if
+// they arrive at the same instant. Otherwise the scheduler would choose their order, and a network without faults could
+// swap a prepare with its release, and also their responses. That leaves a promise which only a recovery ends.
+//
+// A message that is slower than a later one is still overtaken. The zero value is ready for concurrent use.
+type sequence struct{ last atomic.Pointer[turn] }
+
+// turn is the place of a message in a sequence. The nil turn is that of a message which needs no order.
+type turn struct {
+	previous  <-chan struct{} // previous is the channel delivered of the message before, or nil.
+	delivered chan struct{}
+}
+
+// next returns the turn of a request or a response that is sent now.
+func (s *sequence) next(kind coord.CallKind) *turn {
+	if kind != coord.CallPrepareKeys && kind != coord.CallAcceptKeys && kind != coord.CallReleaseKeys {
+		return nil
+	}
+	t := &turn{delivered: make(chan struct{})}
+	if before := s.last.Swap(t); before != nil {
+		t.previous = before.delivered
+	}
+	return t
+}
+
+// deliver hands over a message that has arrived, after the one before.
+func (t *turn) deliver(handOver func()) {
+	if t == nil {
+		handOver()
+		return
+	}
+
+	defer close(t.delivered)
+	if t.previous != nil {
+		select {
+		case <-t.previous:
+		case <-time.After(time.Nanosecond): // The instant is over, so the message before is late or lost.
+		}
+	}
+	handOver()
+}
