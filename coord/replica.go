@@ -35,6 +35,7 @@ const (
 	CallAcceptKeys
 	// CallReleaseKeys ends the multi-key promise of Call.Key with the ballot of Call.Version, after earlier calls,
 	// at any epoch, and even after the deadline. Its Intent is IntentPropose if the round has committed a proposal.
+	// It responds before later calls that make a promise, so its caller can tell whether it has overtaken one.
 	CallReleaseKeys
 )
 

@@ -26,6 +26,7 @@ var multiKeyCases = []struct {
 	{"an accept without a prepare makes the promise", acceptPromises},
 	{"only its own ballot releases a promise, at any epoch", releaseIsExact},
 	{"a release does not overtake its accept", releaseFollowsAccept},
+	{"a release responds before the promise that it has overtaken", overtakingReleaseRespondsFirst},
 	{"a promise keeps out all but committed versions and drops", promiseGuardsKeys},
 	{"a writer that was turned away goes before the next transaction", wantedKey},
 	{"a promise counts as undecided in reads and listings", promiseIsUndecided},
@@ -97,6 +98,22 @@ func (c *replicaCase) passes(r *round, kinds ...coord.CallKind) (call *coord.Cal
 		c.wantError(kind.String(), call.Err, nil)
 	}
 	return call
+}
+
+// passesInOrder makes calls of a round without waiting in between. They must succeed, and respond in that order.
+func (c *replicaCase) passesInOrder(r *round, kinds ...coord.CallKind) {
+	c.t.Helper()
+	done := make(responses, len(kinds))
+	for _, kind := range kinds {
+		call := r.call(kind)
+		call.Caller = done
+		c.r.Do(call)
+	}
+	for _, want := range kinds {
+		if call := <-done; call.Kind != want || call.Err != nil {
+			c.t.Fatalf("got the response to %s, error %v, want that to %s", call.Kind, call.Err, want)
+		}
+	}
 }
 
 // refuses checks how the replica rejects a call of a round. Above is not compared.
@@ -322,18 +339,24 @@ func releaseFollowsAccept(c *replicaCase) {
 		for i := range keys {
 			r.writes(i, strings.Repeat("x", coord.ShortValueBytes))
 		}
-		done := make(responses, 2)
-		for _, kind := range []coord.CallKind{coord.CallAcceptKeys, coord.CallReleaseKeys} {
-			call := r.call(kind)
-			call.Caller = done
-			c.r.Do(call)
-		}
-		for _, want := range []coord.CallKind{coord.CallAcceptKeys, coord.CallReleaseKeys} {
-			if call := <-done; call.Kind != want || call.Err != nil {
-				c.t.Fatalf("got the response to %s, error %v, want that to %s", call.Kind, call.Err, want)
-			}
-		}
+		c.passesInOrder(r, coord.CallAcceptKeys, coord.CallReleaseKeys)
 		c.wantOpen(0)
+	}
+}
+
+// The order of the responses tells a coordinator that it must repeat the release.
+func overtakingReleaseRespondsFirst(c *replicaCase) {
+	c.open()
+	for range 10 {
+		for _, overtaken := range []coord.CallKind{coord.CallPrepareKeys, coord.CallAcceptKeys} {
+			r := transaction(now(), "a", "b")
+			if overtaken == coord.CallAcceptKeys {
+				r.writes(0, "v")
+			}
+			c.passesInOrder(r, coord.CallReleaseKeys, overtaken)
+			c.wantOpen(1)
+			c.passes(r, coord.CallReleaseKeys)
+		}
 	}
 }
 
