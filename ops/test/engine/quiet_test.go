@@ -241,10 +241,10 @@ func TestEngine_QuietMonth(t *testing.T) {
 		q.liveWeek(t)
 		last := q.liveWeek(t)
 		if virtualtime.RaceDetector {
-			// With the detector, pools drop their items at random, and reading a block allocates.
-			// The nodes read hardly any blocks in the second week.
+			// With the detector, pools drop their items at random. The last week also has more allocations, in step
+			// with the blocks that the nodes read, of which the second week has hardly any.
 			delete(last, "allocated bytes")
-			delete(last, "allocations")
+			slack["allocations"] = 500_000
 		}
 		for _, name := range slices.Sorted(maps.Keys(last)) {
 			if last[name] > early[name]+early[name]/10+slack[name] {
