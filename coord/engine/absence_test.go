@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -133,27 +132,6 @@ func TestKV_ObservationsOutlastMaintenance(t *testing.T) {
 	})
 }
 
-// prepareCounter counts the prepares that reach a replica.
-type prepareCounter struct {
-	coord.Replica
-	prepares *atomic.Int64
-}
-
-func (r prepareCounter) Do(call *coord.Call) {
-	if call.Kind == coord.CallPrepare {
-		r.prepares.Add(1)
-	}
-	r.Replica.Do(call)
-}
-
-func countPrepares(c *cluster.Cluster) *atomic.Int64 {
-	prepares := new(atomic.Int64)
-	for _, n := range c.Nodes() {
-		n.Intercept(prepareCounter{n.Store(), prepares})
-	}
-	return prepares
-}
-
 func wantAbsent(t *testing.T, e *engine.Coordinator, key string, level coord.Level) {
 	t.Helper()
 	if value, err := get(t, e, key, level); !errors.Is(err, coord.ErrKeyNotFound) {
@@ -172,7 +150,7 @@ func TestKV_ExpiredValuesNeedNoPaxos(t *testing.T) {
 			changeIf(t, e, "other", "v")
 			time.Sleep(15 * time.Second)
 		}
-		prepares := countPrepares(c)
+		prepares := cluster.CountPrepares(c.Nodes()...)
 		wantAbsent(t, e, "k", coord.All)
 		if n := prepares.Load(); n != 0 {
 			t.Errorf("the read has sent %d prepares", n)
@@ -229,7 +207,7 @@ func TestKV_AbandonedExtensionNeverReturns(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		wantAbsent(t, e, "k", coord.All)
 
-		prepares := countPrepares(c)
+		prepares := cluster.CountPrepares(c.Nodes()...)
 		wantAbsent(t, e, "k", coord.All)
 		if n := prepares.Load(); n != 0 {
 			t.Errorf("a read of the settled value has sent %d prepares", n)

@@ -186,19 +186,6 @@ func TestKV_SlowDiskIsAskedLastUntilItRecovers(t *testing.T) {
 	}}.run(t)
 }
 
-// countedPrepares is a wrapper for Intercept that counts the prepares of single keys.
-type countedPrepares struct {
-	coord.Replica
-	count *atomic.Int64
-}
-
-func (r countedPrepares) Do(call *coord.Call) {
-	if call.Kind == coord.CallPrepare {
-		r.count.Add(1)
-	}
-	r.Replica.Do(call)
-}
-
 // The latency is fixed, so that no call is hedged.
 func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
 	scenario{cluster.Config{Latency: time.Millisecond}, func(c *cluster.Cluster) {
@@ -210,21 +197,17 @@ func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
 			return last.Node.ID == slow.ID && last.Standing == coord.Stalled
 		})
 		held := c.Node("n2")
-		var toSlow, toHeld atomic.Int64
-		slow.Intercept(countedPrepares{slow.Store(), &toSlow})
-		held.Intercept(countedPrepares{held.Store(), &toHeld})
+		toSlow := cluster.CountPrepares(slow)
+		toHeld := cluster.CountPrepares(held)
 
 		// A rival's round holds n2, so n1 could form a majority only with n3.
-		promised := make(received)
 		rival := &coord.Call{
 			Kind: coord.CallPrepare, Intent: coord.IntentWrite, Hold: 20 * time.Millisecond,
-			Keyspace: cluster.Tenant, Key: "k", Token: c.Token("k"), Caller: promised,
+			Keyspace: cluster.Tenant, Key: "k", Token: c.Token("k"),
 		}
 		rival.Version.Timestamp = time.Now().UnixNano()
 		rival.Version.Writer = coord.Writer{ID: "elsewhere", Incarnation: 1}
-		held.Store().Do(rival)
-		<-promised
-		c.Must(rival.Err)
+		doDirectly(c, held, rival)
 
 		_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: "k",

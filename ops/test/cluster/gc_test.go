@@ -65,10 +65,6 @@ var deletionBeforeExpiryIsCollected = scenario{cluster.Config{}, func(c *cluster
 
 func TestGC_DeletionBeforeExpiryIsCollected(t *testing.T) { deletionBeforeExpiryIsCollected.run(t) }
 
-type finished chan struct{}
-
-func (f finished) Done(*coord.Call) { close(f) }
-
 // A write must be ordered after a collected tombstone, even on a replica that never held it.
 var lowWaterMarksMove = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	deleted := time.Now().UnixNano()
@@ -85,14 +81,11 @@ var lowWaterMarksMove = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			continue
 		}
 		moved++
-		done := make(finished)
 		call := coord.Call{
 			Kind: coord.CallHead, Keyspace: cluster.Tenant, Key: key, Token: x.Token, Epoch: x.Epoch,
-			Deadline: time.Now().Add(time.Second), Caller: done,
+			Deadline: time.Now().Add(time.Second),
 		}
-		n4.Store().Do(&call)
-		<-done
-		c.Must(call.Err)
+		doDirectly(c, n4, &call)
 		expect(c, "the low-water mark covers the tombstone of "+key, call.LowWaterMark >= deleted, true)
 	}
 	expect(c, "keys have moved", moved > 0, true)

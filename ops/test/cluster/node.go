@@ -231,6 +231,27 @@ func (n *Node) Intercept(wrapper coord.Replica) {
 	}
 }
 
+// CountPrepares intercepts the calls of some nodes, and returns the count of their prepares of single keys.
+func CountPrepares(nodes ...*Node) *atomic.Int64 {
+	prepares := new(atomic.Int64)
+	for _, n := range nodes {
+		n.Intercept(prepareCounter{n.Store(), prepares})
+	}
+	return prepares
+}
+
+type prepareCounter struct {
+	coord.Replica
+	prepares *atomic.Int64
+}
+
+func (r prepareCounter) Do(call *coord.Call) {
+	if call.Kind == coord.CallPrepare {
+		r.prepares.Add(1)
+	}
+	r.Replica.Do(call)
+}
+
 // OnlyCatalog is a wrapper for Intercept that lets migrations begin, but serves no data.
 type OnlyCatalog struct{ coord.Replica }
 

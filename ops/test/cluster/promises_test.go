@@ -44,15 +44,11 @@ func (r abandoned) send(kind coord.CallKind, version coord.Version, nodes []stri
 		round.Keys = append(round.Keys, coord.RoundKey{Token: c.Token(key), Key: key, Version: version})
 	}
 	for _, id := range nodes {
-		done := make(received)
-		call := &coord.Call{
+		doDirectly(c, c.Node(id), &coord.Call{
 			Kind: kind, Intent: coord.IntentPropose, Keyspace: cluster.Tenant, Key: "x", Token: c.Token("x"),
 			Epoch: c.Topology().Epoch, Version: coord.Version{Head: r.ballot}, Round: round,
-			Hold: coord.MinPromiseHold, Caller: done,
-		}
-		c.Node(id).Store().Do(call)
-		<-done
-		c.Must(call.Err)
+			Hold: coord.MinPromiseHold,
+		})
 	}
 }
 

@@ -107,11 +107,15 @@ func missWrites(c *cluster.Cluster, n *cluster.Node, count int, value string) []
 
 // callDirectly gives a node a version or a ballot, as if the calls to the other replicas were lost.
 func callDirectly(c *cluster.Cluster, n *cluster.Node, kind coord.CallKind, at coord.Position, v coord.Version) {
+	doDirectly(c, n, &coord.Call{
+		Kind: kind, Intent: coord.IntentWrite, Keyspace: at.Keyspace, Key: at.Key, Token: at.Token, Version: v,
+	})
+}
+
+// doDirectly makes a call that must succeed, bypassing the network.
+func doDirectly(c *cluster.Cluster, n *cluster.Node, call *coord.Call) {
 	done := make(received)
-	call := &coord.Call{
-		Kind: kind, Intent: coord.IntentWrite, Keyspace: at.Keyspace, Key: at.Key, Token: at.Token,
-		Version: v, Caller: done,
-	}
+	call.Caller = done
 	n.Store().Do(call)
 	<-done
 	c.Must(call.Err)
