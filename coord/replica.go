@@ -36,6 +36,7 @@ const (
 	// CallReleaseKeys ends the multi-key promise of Call.Key with the ballot of Call.Version, after earlier calls,
 	// at any epoch, and even after the deadline. Its Intent is IntentPropose if the round has committed a proposal.
 	// It responds before later calls that make a promise, so its caller can tell whether it has overtaken one.
+	// The calls of a large recovery need not keep either order, and may then leave a promise to the next recovery.
 	CallReleaseKeys
 )
 

@@ -66,8 +66,8 @@ type Config struct {
 	BeforeUpgrade bool
 	// WithoutGroups makes Run finish that upgrade at once. The cluster then has no groups until Regroup.
 	WithoutGroups bool
-	// Latency is the delay of every message, so that none overtakes one of an earlier instant. Those of multi-key rounds
-	// also keep their order within an instant. Default: random.
+	// Latency is the delay of every message, so that none overtakes one of an earlier instant. Without faults, those of
+	// multi-key rounds also keep their order within an instant. Default: random.
 	Latency time.Duration
 	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
 	ClusterStore bool

@@ -57,10 +57,10 @@ func TestHarness_LateResponseDoesNotOutlastItsCall(t *testing.T) {
 	})
 }
 
-// finishedKinds receives the kinds of calls, in the order of their responses.
-type finishedKinds chan coord.CallKind
+// finishedCalls receives calls in the order of their responses.
+type finishedCalls chan *coord.Call
 
-func (f finishedKinds) Done(call *coord.Call) { f <- call.Kind }
+func (f finishedCalls) Done(call *coord.Call) { f <- call }
 
 func TestHarness_MessagesOfRoundsKeepTheirOrderWithinAnInstant(t *testing.T) {
 	Run(t, Config{Latency: time.Millisecond}, func(c *Cluster) {
@@ -68,23 +68,34 @@ func TestHarness_MessagesOfRoundsKeepTheirOrderWithinAnInstant(t *testing.T) {
 		l := newLink(newProcess(), newRoute(c, "here", node.ID), node, coord.StorageNode{})
 		defer l.Close()
 		epoch := c.Topology().Epoch
-		keys := []coord.RoundKey{{Token: c.Token("k"), Key: "k"}}
-		kinds := []coord.CallKind{coord.CallPrepareKeys, coord.CallReleaseKeys}
-
-		for range 100 {
+		token := c.Token("k")
+		round := &coord.Round{Keys: []coord.RoundKey{{Token: token, Key: "k"}}}
+		finished := make(finishedCalls, 2)
+		send := func(kind coord.CallKind) {
 			var ballot coord.Version
 			ballot.Timestamp = time.Now().UnixNano()
 			ballot.Writer = coord.Writer{ID: "here", Incarnation: 1}
-			finished := make(finishedKinds, len(kinds))
-			for _, kind := range kinds {
-				l.Do(&coord.Call{
-					Kind: kind, Intent: coord.IntentWrite, Keyspace: Tenant, Key: "k", Token: keys[0].Token,
-					Epoch: epoch, Version: ballot, Round: &coord.Round{Keys: keys}, Caller: finished,
-				})
-			}
+			l.Do(&coord.Call{
+				Kind: kind, Intent: coord.IntentWrite, Keyspace: Tenant, Key: "k", Token: token,
+				Epoch: epoch, Version: ballot, Round: round, Caller: finished,
+			})
+		}
 
-			if first, second := <-finished, <-finished; first != kinds[0] {
-				c.Fatalf("%s has responded before %s", first, second)
+		for range 100 {
+			// A message that was lost must not disturb later ones.
+			c.SetLoss(100)
+			send(coord.CallReleaseKeys)
+			<-finished
+			c.SetLoss(0)
+
+			kinds := []coord.CallKind{coord.CallPrepareKeys, coord.CallReleaseKeys}
+			for _, kind := range kinds {
+				send(kind)
+			}
+			for _, want := range kinds {
+				if call := <-finished; call.Kind != want || call.Err != nil {
+					c.Fatalf("got the response to %s, error %v, want that to %s", call.Kind, call.Err, want)
+				}
 			}
 			open, err := node.Store().OpenPromises(c.Context(), coord.PromisesRequest{Epoch: epoch})
 			c.Must(err)

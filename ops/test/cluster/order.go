@@ -8,15 +8,16 @@ import (
 )
 
 // sequence keeps the messages of multi-key rounds, in one direction of a link, in the order of a real connection if
-// they arrive at the same instant. Otherwise the scheduler would choose their order, and a network without faults could
-// swap a prepare with its release, and also their responses. That leaves a promise which only a recovery ends.
+// they are sent at the same instant. Otherwise the scheduler would choose their order, and a network without faults
+// could swap a prepare with its release, but not their responses. That leaves a promise which only a recovery ends.
 //
 // A message that is slower than a later one is still overtaken. The zero value is ready for concurrent use.
 type sequence struct{ last atomic.Pointer[turn] }
 
 // turn is the place of a message in a sequence. The nil turn is that of a message which needs no order.
 type turn struct {
-	previous  <-chan struct{} // previous is the channel delivered of the message before, or nil.
+	sent      time.Time
+	previous  <-chan struct{} // previous is closed when the instant's message before, if any, is delivered.
 	delivered chan struct{}
 }
 
@@ -25,8 +26,9 @@ func (s *sequence) next(kind coord.CallKind) *turn {
 	if kind != coord.CallPrepareKeys && kind != coord.CallAcceptKeys && kind != coord.CallReleaseKeys {
 		return nil
 	}
-	t := &turn{delivered: make(chan struct{})}
-	if before := s.last.Swap(t); before != nil {
+	t := &turn{sent: time.Now(), delivered: make(chan struct{})}
+	before := s.last.Swap(t)
+	if before != nil && before.sent.Equal(t.sent) {
 		t.previous = before.delivered
 	}
 	return t
