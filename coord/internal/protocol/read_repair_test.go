@@ -148,6 +148,19 @@ func TestPreemptedWriteBackDoesNotWaitForASilentReplica(t *testing.T) {
 	r.wakeUntil(t, PhasePrepare)
 }
 
+func TestSplitVoteOnAWriteBackDoesNotWaitForAStalledReplica(t *testing.T) {
+	for _, stalled := range []bool{false, true} {
+		r := startDrivenRead()
+		r.Targets[2].Stalled = stalled
+		r.finds(0, 2, "uncommitted")
+		r.finds(1, 1, "")
+		r.Reply(PhaseRepair, 1, Response{Err: &coord.PreemptedError{Above: 3, Busy: true}}, r.now, &r.fx)
+		if got := r.prepares(); got != stalled {
+			t.Errorf("the third replica is stalled: %t, the read prepares a ballot at once: %t", stalled, got)
+		}
+	}
+}
+
 // A watch stops looking for a version that a complete read has not found.
 func TestReadThatPassesOverAVersionIsIncomplete(t *testing.T) {
 	r := startDrivenRead()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -122,6 +123,22 @@ func (s *side) writeAtOne(key string) error {
 	return err
 }
 
+// expectReleaseAgain delays a transaction's first call of a kind until that replica has responded to the release.
+// The call then makes a promise, which must end without a recovery.
+func (w *world) expectReleaseAgain(req request, kind coord.CallKind) {
+	time.Sleep(moment) // Earlier writes reach their last replica.
+	var taken atomic.Bool
+	late := w.a.hold(func(c *coord.Call) bool { return c.Kind == kind && !taken.Swap(true) })
+	w.expectPath(w.a, req, coord.PathOneRound)
+	late.await()
+
+	releases := w.a.count(ofKind(coord.CallReleaseKeys))
+	late.lift()
+	time.Sleep(moment)
+	expect(w, "repeated releases", releases.calls.Load(), 1)
+	w.expectFree()
+}
+
 var roundRecoveryScenarios = []scenario{
 	{"the owner finds that all replicas have accepted", finds(mutant.RunsAgainInDoubt), func(w *world) {
 		w.a.loseResponses(ownProposal)
@@ -134,6 +151,12 @@ var roundRecoveryScenarios = []scenario{
 	{"the owner runs again if no replica has accepted", nil, func(w *world) {
 		w.a.reject(ownProposal)
 		w.expectRecovered(coord.PathUnavailable, 2)
+	}},
+	{"a release that has overtaken a prepare is repeated", nil, func(w *world) {
+		w.expectReleaseAgain(locking("x"), coord.CallPrepareKeys)
+	}},
+	{"a release that has overtaken a proposal is repeated", nil, func(w *world) {
+		w.expectReleaseAgain(transfer(), coord.CallAcceptKeys)
 	}},
 	{"a proposal that arrives after the owner's recovery has no effect", nil, func(w *world) {
 		late := w.a.hold(ownProposal)
