@@ -529,11 +529,11 @@ func roundBehindHorizon(c *replicaCase) {
 	c.open()
 	stamp := coord.Stamp(1)
 	key := stamp.Key("receipt")
-	forget := func() {
-		_, err := c.r.Forget(c.t.Context(), coord.ForgetRequest{Drop: stamp.End(), Keyspaces: []string{"t"}})
+	forget := func(req coord.ForgetRequest) {
+		_, err := c.r.Forget(c.t.Context(), req)
 		c.wantError("forget", err, nil)
 	}
-	forget()
+	forget(coord.ForgetRequest{Raise: stamp.End()}) // A drop would go on in the background, beside the recovery.
 	for _, kind := range []coord.CallKind{coord.CallPrepareKeys, coord.CallAcceptKeys} {
 		late := transaction(stamp.End(), key)
 		late.writes(0, "late")
@@ -549,7 +549,7 @@ func roundBehindHorizon(c *replicaCase) {
 		if time.Now().After(deadline) {
 			c.t.Fatal("the key stays")
 		}
-		forget()
+		forget(coord.ForgetRequest{Drop: stamp.End(), Keyspaces: []string{"t"}})
 	}
 }
 
