@@ -57,13 +57,14 @@ func sum(numbers []int) (total int) {
 }
 
 // Round trips decide here, which is the worst case for several coordinators. The groups take turns, and each has a
-// third of the clients, so a third of the throughput is the most that is possible.
+// third of the clients, so a third of the throughput is the most that is possible. On either path, coordinators that
+// compete take locks. So the measure is one coordinator with locks.
 func TestTxn_HotKeysWithSeveralCoordinators(t *testing.T) {
-	onBothPaths(t, hotKeysWithSeveralCoordinators)
+	one := transfersPerClient(t, withLocks, 1, 63)
+	onBothPaths(t, func(t *testing.T, p path) { hotKeysWithSeveralCoordinators(t, p, one) })
 }
 
-func hotKeysWithSeveralCoordinators(t *testing.T, p path) {
-	one := transfersPerClient(t, p, 1, 63)
+func hotKeysWithSeveralCoordinators(t *testing.T, p path, one []int) {
 	three := transfersPerClient(t, p, 3, 63)
 	report := fmt.Sprintf("%d transfers with one coordinator, %d with three, from %d to %d for each client",
 		sum(one), sum(three), slices.Min(three), slices.Max(three))
