@@ -20,7 +20,16 @@ const (
 	// MinPromiseHold and MaxPromiseHold limit the Call.Hold of a multi-key round, after which its promise is overdue.
 	MinPromiseHold = 250 * time.Millisecond
 	MaxPromiseHold = 2 * time.Second
+	// MaxRecoveryHold replaces MaxPromiseHold for a recovery, which may have to send large values.
+	MaxRecoveryHold = MessageLifetime
 )
+
+// FitsRound reports whether a key of a transaction's multi-key round may have a value of that many bytes, before or
+// after the transaction. The limit keeps a recovery short, which reads and writes all values of the round at once.
+func FitsRound(valueBytes int) bool { return valueBytes <= ShortValueBytes }
+
+// ErrLargeForRound is how a replica refuses a transaction its promise, if a value of the replica does not FitsRound.
+var ErrLargeForRound = fmt.Errorf("%w: a value is too large for a multi-key round", ErrReplicaRejected)
 
 // Round is the argument of CallPrepareKeys and CallAcceptKeys. The calls to all replicas share it, so it is immutable.
 type Round struct {
@@ -38,7 +47,7 @@ type RoundKey struct {
 	Token ring.Token
 	Key   string
 	// Version is what CallAcceptKeys stores, under the round's ballot. It is zero if the key stays as it is.
-	// Only a recovery has values above ShortValueBytes.
+	// Only a recovery has values beyond the limit of FitsRound.
 	Version Version
 }
 
@@ -123,7 +132,7 @@ const (
 	PathRanges
 	// PathManyKeys is that of more than MaxRoundKeys keys.
 	PathManyKeys
-	// PathLargeValue is that of a value above ShortValueBytes, before or after the transaction.
+	// PathLargeValue is that of a value beyond the limit of FitsRound, before or after the transaction.
 	PathLargeValue
 	// PathReplicaSets is that of keys which do not all have the same replicas.
 	PathReplicaSets

@@ -80,8 +80,10 @@ type Call struct {
 	Round   *Round // Round is set for CallPrepareKeys and CallAcceptKeys.
 	// Hold is how long the replica rejects other ballots as busy after CallPrepare, or remembers a read's Priority.
 	// For a multi-key round, it is the time after which the promise is overdue.
-	Hold     time.Duration
-	Priority Priority // Priority lets a CallHead or CallRead claim the key, so that requests which began later wait.
+	Hold time.Duration
+	// Priority lets a CallHead or CallRead claim the key, so that requests which began later wait. With it, a
+	// CallPrepareKeys passes that claim and later ones, and a CallAcceptKeys ends the claim.
+	Priority Priority
 	// Repeats marks a CallPrepare whose proposer will not change the value, and at most proposes it again.
 	Repeats bool
 	Owned   bool // Owned lets the replica keep the slices of Version without copying.
@@ -244,6 +246,9 @@ type Heartbeat struct {
 	// SlowCommit is how long a commit typically takes while the node's disk is too slow for the node to count as a
 	// spare replica, and otherwise 0. Nodes before 0.5.0 report 0.
 	SlowCommit time.Duration
+	// CommitTime is how long the node's next commit is expected to take. Unlike SlowCommit, it follows the disk within
+	// a few commits. Nodes before 0.6.0 report 0.
+	CommitTime time.Duration
 }
 
 // WallAt estimates the storage node's wall clock at the local time now, from the time elapsed since the heartbeat.

@@ -112,8 +112,8 @@ func checkRoundKey(call *coord.Call, k *coord.RoundKey) error {
 		return nil
 	case v.Ballot() != call.Version.Ballot() || !v.Conditional():
 		return errors.New("the version is no proposal under the round's ballot")
-	case !call.Round.Recovers && len(v.Value) > coord.ShortValueBytes:
-		return fmt.Errorf("the value has %d bytes, at most %d are accepted", len(v.Value), coord.ShortValueBytes)
+	case !call.Round.Recovers && !coord.FitsRound(len(v.Value)):
+		return fmt.Errorf("the value has %d bytes, which is too large for a transaction's round", len(v.Value))
 	}
 	return checkVersion(v)
 }
@@ -129,6 +129,7 @@ func (g *group) lookUpRound(w *writer, call *coord.Call) error {
 				return err
 			}
 			key.Held = &state.current.head
+			key.Size = state.current.size
 			key.Mark = state.lowWater
 		}
 		g.round.states = append(g.round.states, state)
@@ -141,7 +142,7 @@ func (g *group) lookUpRound(w *writer, call *coord.Call) error {
 func (g *group) prepareRound(w *writer, call *coord.Call) error {
 	keys := g.round.keys
 	for i := range keys {
-		keys[i].Claimed = g.claims.Meet(&keys[i].Position, coord.Priority{}, 0).Since != 0
+		keys[i].Claimed = g.claims.Meet(&keys[i].Position, coord.Priority{}, 0).Before(call.Priority.Since)
 	}
 	if err := g.multiKey.Prepare(call, keys, w.now.Clock, g.multiKey.on(w)); err != nil {
 		return err
@@ -179,6 +180,7 @@ func (g *group) acceptRound(w *writer, call *coord.Call) error {
 		if ch := &round.changes[i]; ch.after != nil {
 			g.put(w, ch, round.states[i])
 		}
+		g.claims.End(&round.keys[i].Position, call.Priority.Since) // The transaction has had its turn.
 	}
 	g.respondAfterCommit(call, response{})
 	return nil

@@ -294,6 +294,7 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 		Synced:     n.disk.State().Synced,
 		Degraded:   n.hasDamagedKeys() || n.turn.stall.stalled() > 0 || n.space.Full(),
 		SlowCommit: n.db.latency.Slow(),
+		CommitTime: n.db.latency.Expected(),
 	}
 }
 

@@ -17,7 +17,7 @@ const (
 	maxPromisedKeys = 1 << 16
 	// maxWanted limits the keys for which a replica remembers that a writer waits.
 	maxWanted = 1 << 12
-	// wantedFor covers the longest pause of a proposer between two rounds.
+	// wantedFor covers the longest pause of a proposer between two rounds, unless its Call.Hold is longer.
 	wantedFor = 250 * time.Millisecond
 )
 
@@ -53,8 +53,9 @@ type Disk interface {
 type Key struct {
 	Position coord.Position
 	Held     *coord.Head
+	Size     int   // Size is the length of the held value.
 	Mark     int64 // Mark is the low-water mark of the key's range.
-	Claimed  bool  // Claimed is set if a waiting request has a coord.Priority on the key.
+	Claimed  bool  // Claimed is set if a request with a coord.Priority on the key waits ahead of the round.
 	// Undecided is a result of MultiKeyPromises.Prepare, for coord.KeyReport.
 	Undecided int64
 }
@@ -134,7 +135,7 @@ func (m *MultiKeyPromises) Guard(call *coord.Call, key *coord.Position, now time
 		return nil
 	}
 	if p := m.byKey[*key]; p != nil {
-		m.want(key, now)
+		m.want(call, key, now)
 		return p.refusal(0, now)
 	}
 	delete(m.wanted, *key)
@@ -147,12 +148,12 @@ func (p *MultiKeyPromise) refusal(i int, now time.Duration) error {
 }
 
 // want keeps new transactions off a key for a moment, so that a writer which was turned away gets its turn.
-func (m *MultiKeyPromises) want(key *coord.Position, now time.Duration) {
+func (m *MultiKeyPromises) want(call *coord.Call, key *coord.Position, now time.Duration) {
 	if len(m.wanted) >= maxWanted {
 		clear(m.wanted) // Most entries are long over. A writer that still waits comes back.
 	}
 	kept := coord.Position{Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key)}
-	m.wanted[kept] = now + wantedFor
+	m.wanted[kept] = now + max(wantedFor, min(call.Hold, coord.MaxPromiseHold))
 }
 
 // RefuseUntil makes Prepare reject the rounds of transactions until a running time.
@@ -204,6 +205,11 @@ func (m *MultiKeyPromises) Prepare(call *coord.Call, keys []Key, now time.Durati
 
 // checkTransaction returns an error unless a transaction may have a promise for the keys.
 func (m *MultiKeyPromises) checkTransaction(keys []Key, now time.Duration) error {
+	// The coordinator would release such a promise at once. But if it died first, a recovery would move all values.
+	if slices.ContainsFunc(keys, func(k Key) bool { return !coord.FitsRound(k.Size) }) {
+		return coord.ErrLargeForRound
+	}
+
 	for i := range keys {
 		if p := m.byKey[keys[i].Position]; p != nil {
 			return p.refusal(i, now)
@@ -233,7 +239,7 @@ func (m *MultiKeyPromises) checkRecovery(call *coord.Call, keys []Key, now time.
 		}
 
 		if now < p.due && !p.yieldsTo(call) {
-			m.want(&keys[i].Position, now)
+			m.want(call, &keys[i].Position, now)
 			return nil, p.refusal(i, now)
 		}
 
@@ -337,13 +343,18 @@ func (m *MultiKeyPromises) Store(call *coord.Call, keys []Key, now time.Duration
 
 // promise makes the promise for a call's round, in place of the promises that the round has taken over.
 func (m *MultiKeyPromises) promise(call *coord.Call, replaced []*MultiKeyPromise, now time.Duration, disk Disk) {
+	longest := coord.MaxPromiseHold
+	if call.Round.Recovers {
+		longest = coord.MaxRecoveryHold
+	}
+
 	// The call's strings may be part of a larger buffer, and the promise outlives the call.
 	p := &MultiKeyPromise{
 		Ballot:   call.Version.Ballot(),
 		Epoch:    call.Epoch,
 		first:    call.Round.First,
 		recovers: call.Round.Recovers,
-		due:      now + min(call.Hold, coord.MaxPromiseHold),
+		due:      now + min(call.Hold, longest),
 	}
 	p.Keyspace = strings.Clone(call.Keyspace)
 	p.Keys = make([]coord.RoundKey, len(call.Round.Keys))

@@ -21,6 +21,7 @@ var multiKeyCases = []struct {
 	{"a round needs cluster version 5 and the current epoch", roundNeedsEpoch},
 	{"a malformed round has no effect", malformedRounds},
 	{"a transaction gets no promise for a key that others use", roundRefused},
+	{"a transaction passes its own claim, and its accept ends that", roundHasItsTurn},
 	{"the promise for each key outlasts the release", promiseOutlastsRelease},
 	{"an accept stores all versions or none", acceptIsWhole},
 	{"an accept without a prepare makes the promise", acceptPromises},
@@ -45,8 +46,9 @@ func roundEpoch() uint64 { return coord.ClusterVersion5.FirstEpoch() + 1 }
 // round is a multi-key round in the keyspace "t".
 type round struct {
 	coord.Round
-	ballot coord.Version
-	hold   time.Duration
+	ballot   coord.Version
+	hold     time.Duration
+	priority coord.Priority
 }
 
 // transaction returns a round whose promise is not overdue before coord.MaxPromiseHold.
@@ -80,6 +82,7 @@ func (r *round) writes(i int, value string) coord.Version {
 
 func (r *round) call(kind coord.CallKind) *coord.Call {
 	call := &coord.Call{Kind: kind, Keyspace: "t", Epoch: roundEpoch(), Version: r.ballot, Hold: r.hold}
+	call.Priority = r.priority
 	if len(r.Keys) > 0 {
 		call.Key = r.Keys[0].Key
 		call.Token = r.Keys[0].Token
@@ -161,6 +164,10 @@ func roundCommits(c *replicaCase) {
 	logged := c.end("t")
 
 	r := transaction(at+1, "absent", "long", "short")
+	c.wantError("promise a long value", c.do(r.call(coord.CallPrepareKeys)).Err, coord.ErrLargeForRound)
+	c.wantOpen(0)
+
+	r.Recovers = true // A recovery gets its promise whatever the sizes are.
 	reports := c.passes(r, coord.CallPrepareKeys).Reports
 	if len(reports) != len(held) {
 		c.t.Fatalf("got %d reports", len(reports))
@@ -271,6 +278,27 @@ func roundRefused(c *replicaCase) {
 
 	// Only a recovery can end a promise, so locks and claims must not stop it.
 	c.passes(recovery(at+2, "claimed", "locked"), coord.CallPrepareKeys)
+}
+
+func roundHasItsTurn(c *replicaCase) {
+	c.open()
+	meet := func(claim coord.Priority) coord.Priority {
+		call := &coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: "k", Priority: claim, Hold: time.Minute}
+		return c.do(call).OldestPriority
+	}
+	first := transaction(now(), "k")
+	first.priority = coord.Priority{Since: 1, Exclusive: true}
+	first.writes(0, "v")
+	second := transaction(now(), "k")
+	second.priority = coord.Priority{Since: 2, Exclusive: true}
+
+	meet(second.priority)
+	meet(first.priority)
+	c.refuses(second, coord.CallPrepareKeys, coord.PreemptedError{Busy: true})
+	c.passes(first, coord.CallPrepareKeys, coord.CallAcceptKeys)
+	if oldest := meet(second.priority); oldest != second.priority {
+		c.t.Errorf("the oldest claim is %+v, want %+v", oldest, second.priority)
+	}
 }
 
 func promiseOutlastsRelease(c *replicaCase) {

@@ -46,6 +46,7 @@ func (c *nodeClock) report(m *storagepb.ExchangeResponse, now time.Time) {
 	c.latest.Store(&coord.Heartbeat{
 		Incarnation: m.Incarnation, Clock: clock, Wall: time.Unix(0, m.Wall),
 		At: started.Add(clock), Degraded: m.Ailing, SlowCommit: time.Duration(m.SlowCommit),
+		CommitTime: time.Duration(m.CommitTime),
 	})
 }
 

@@ -125,6 +125,8 @@ func codeOf(err error) (storagepb.Code, string) {
 		code = storagepb.Code_CODE_OUTBID
 	case missingKeysOf(err) != nil:
 		code = storagepb.Code_CODE_MISSING_KEYS
+	case errors.Is(err, coord.ErrLargeForRound):
+		code = storagepb.Code_CODE_LARGE_FOR_ROUND
 	case epochOf(err) != 0:
 		code = storagepb.Code_CODE_STALE_RING
 	case errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable):
@@ -155,6 +157,8 @@ func errorOf(r *storagepb.Reply) error {
 		return &coord.PreemptedError{Above: r.Above, Busy: r.Busy, Overdue: r.Overdue, KeyIndex: int(r.KeyIndex)}
 	case storagepb.Code_CODE_MISSING_KEYS:
 		return &coord.MissingKeysError{Keys: readNames(r.Missing)}
+	case storagepb.Code_CODE_LARGE_FOR_ROUND:
+		kinds = []error{coord.ErrLargeForRound}
 	case storagepb.Code_CODE_STALE_RING:
 		kinds = []error{&coord.StaleRingError{Epoch: r.Epoch}}
 	case storagepb.Code_CODE_CORRUPT:

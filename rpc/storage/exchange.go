@@ -103,6 +103,7 @@ func (s *Server) addHeartbeat(m *storagepb.ExchangeResponse) {
 	m.Synced = now.Synced
 	m.Ailing = now.Degraded
 	m.SlowCommit = int64(now.SlowCommit)
+	m.CommitTime = int64(now.CommitTime)
 }
 
 func newExchange(server *Server, coordinator messageStream) *exchange {
@@ -348,8 +349,8 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	}
 	c.Deadline = now.Add(min(time.Duration(op.TimeoutMs)*time.Millisecond, maxCallTime))
 	c.Hold = min(time.Duration(op.HoldUs)*time.Microsecond, maxHold)
+	c.Priority = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
 	if c.Kind == coord.CallHead || c.Kind == coord.CallRead {
-		c.Priority = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
 		c.Snapshot = coord.SnapshotID(op.Snapshot)
 		if !op.AcceptLarge {
 			c.MaxValue = largeValue

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -151,6 +152,12 @@ func (p *Peer) Stalled(now protocol.Instant, level coord.Level) bool {
 	return p.Commits.delay(now, level) > time.Duration(p.Mean.Load())+hedgeMax
 }
 
+// Straggles reports whether the node is Stalled, and much slower than the durable trip to a key's replicas. If all
+// disks are slow, none is worth giving up on.
+func (p *Peer) Straggles(now protocol.Instant, level coord.Level, durableTrip time.Duration) bool {
+	return p.Stalled(now, level) && p.Commits.delay(now, level) > 2*durableTrip
+}
+
 // frozen returns an error for status reports if the peer has answered no call for at least frozenAfter.
 func (p *Peer) frozen(now protocol.Instant) error {
 	silence := time.Duration(now - protocol.Instant(p.respondedAt.Load()))
@@ -266,6 +273,31 @@ func HedgeAfter(peers []*Peer, asked int) time.Duration {
 		q = max(q, p.P95.Load())
 	}
 	return min(max(time.Duration(q), hedgeMin), hedgeMax)
+}
+
+// Trips returns the expected round trips to the ranked replicas of a key. A read begins with the first asked of them,
+// and a round of Paxos can do without spare of them.
+func Trips(peers []*Peer, asked, spare int) protocol.Trips {
+	read := HedgeAfter(peers, asked)
+	return protocol.Trips{Read: read, Durable: max(read, diskWait(peers, spare))}
+}
+
+// diskWait returns how long a call waits for the disks of all peers but the spare slowest. The nodes' own reports tell
+// that also to a coordinator which has not written lately, and would take the live writers of others for dead.
+func diskWait(peers []*Peer, spare int) time.Duration {
+	var buffer [protocol.MaxTargets]time.Duration
+	commits := buffer[:0]
+	for _, p := range peers {
+		if p.Unavailable() == nil {
+			commits = append(commits, p.Replica.Heartbeat().CommitTime)
+		}
+	}
+	needed := min(len(peers)-spare, len(commits))
+	if needed <= 0 {
+		return 0
+	}
+	slices.Sort(commits)
+	return 2 * commits[needed-1] // A call waits for the commit in progress, and then for its own.
 }
 
 // NodeClock is a node's incarnation and accumulated running time (see coord.Heartbeat).

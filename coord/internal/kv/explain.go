@@ -80,14 +80,15 @@ func (x *Executor) Home(tenant string) (cluster.Home, cluster.HomeState) {
 	return x.cluster.Home(tenant)
 }
 
-// Trip returns the expected round-trip time to the faster majority of a key's replicas.
-func (x *Executor) Trip(tenant, key string) time.Duration {
+// Trips returns the expected round trips to the faster majority of a key's replicas.
+func (x *Executor) Trips(tenant, key string) protocol.Trips {
 	v, t, ok := x.cluster.Tenants.Ready(context.Background(), tenant)
 	if !ok {
-		return cluster.HedgeAfter(nil, 0)
+		return cluster.Trips(nil, 0, 0)
 	}
 	peers := v.Natural(t.Token(key), t.ReplicationFactor)
 	var down [protocol.MaxTargets]error
 	cluster.Rank(peers, x.cluster.Clock.Now(), coord.Quorum, down[:])
-	return cluster.HedgeAfter(peers, coord.Majority(t.ReplicationFactor))
+	majority := coord.Majority(t.ReplicationFactor)
+	return cluster.Trips(peers, majority, t.ReplicationFactor-majority)
 }

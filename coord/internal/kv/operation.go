@@ -276,6 +276,7 @@ func (o *operation) dispatch() {
 	// The effects are copied, because the next event fills o.fx as soon as mu is released.
 	fx := o.fx
 	o.fx.Reset()
+	o.followDeadline()
 
 	// The calls are built now, because the next event may change the version that they carry. Each call to a replica or
 	// to the idempotency store holds a reference.

@@ -71,8 +71,11 @@ func (x *Executor) Recoveries() (succeeded, failed uint64) {
 }
 
 // Recover decides the multi-key rounds that have promises on some keys of a tenant, and ends those promises. The keys
-// are sorted and distinct, and there is at least one. Recover takes at most the write timeout, and fails during a
-// migration. If ctx ends, the recovery stops and leaves its promises to the next one. The tenant pays nothing.
+// are sorted and distinct, and there is at least one. Recover fails after the write timeout without progress, and
+// during a migration. The tenant pays nothing.
+//
+// If ctx ends, the recovery stops and leaves its promises to the next one. But a recovery that transfers large values
+// goes on in the background, because the next one would have to begin anew.
 func (x *Executor) Recover(ctx context.Context, v *cluster.View, t *coord.Tenant, keys []coord.RoundKey) error {
 	// The replication factor of such a tenant is a guess. A majority of the wrong nodes may lack acknowledged writes,
 	// and the recovery would replace those by what it finds.
@@ -84,25 +87,52 @@ func (x *Executor) Recover(ctx context.Context, v *cluster.View, t *coord.Tenant
 		return err
 	}
 	o := x.openAt(opMultiKey, v, t, keys[0].Key, keys[0].Token, coord.Quorum, time.Time{})
-	o.multiKey.PrepareRecovery(x.env, o.deadline, &o.route.placer, keys)
-	defer o.leaveRound()
+	o.multiKey.PrepareRecovery(x.env, o.started, o.deadline, &o.route.placer, keys)
 	o.start()
+	return o.awaitRecovery(ctx)
+}
+
+// awaitRecovery returns the result of a recovery, and takes over the caller's reference.
+func (o *operation) awaitRecovery(ctx context.Context) error {
+	// A transfer may take minutes, and a shutdown waits for the operation.
+	looks := time.NewTicker(time.Second)
+	defer looks.Stop()
 
 	o.mu.Lock()
 	for !o.responded() {
 		o.mu.Unlock()
 		select {
 		case <-o.advanced:
-			o.mu.Lock()
+		case <-looks.C:
 		case <-ctx.Done():
-			o.mu.Lock()
+		}
+		o.mu.Lock()
+
+		switch transfers := o.multiKey.Transfers(); {
+		case transfers && o.x.cluster.InFlight.Draining():
+			o.step(func() { o.multiKey.Cancel(coord.ErrShuttingDown, &o.fx) })
+		case ctx.Err() == nil:
+		case transfers:
+			o.mu.Unlock()
+			o.x.workers.Go(func() { _ = o.awaitRecovery(context.Background()) }) // Recoveries counts a failure.
+			return cluster.AbandonError(ctx)
+		default:
 			o.step(func() { o.multiKey.Cancel(cluster.AbandonError(ctx), &o.fx) })
 		}
 	}
 
-	defer o.mu.Unlock()
 	_, err := o.roundResponse()
+	o.mu.Unlock()
+	o.leaveRound()
 	return err
+}
+
+// followDeadline adopts the deadline of a multi-key operation, which moves during a transfer. The caller holds mu.
+func (o *operation) followDeadline() {
+	if o.kind == opMultiKey && o.multiKey.Deadline() > o.deadline {
+		o.deadline = o.multiKey.Deadline()
+		o.deadlineTime = o.x.cluster.Clock.TimeOf(o.deadline)
+	}
 }
 
 // recoverIfOverdue starts a recovery in the background if a finished call has met an overdue promise. The operation

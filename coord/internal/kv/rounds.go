@@ -9,15 +9,15 @@ import (
 )
 
 // RunRound runs a transaction as one multi-key round (see protocol.MultiKey), and waits for its result. names are
-// sorted and distinct. The ballot exceeds the timestamp above. ctx supplies only the guard.
+// sorted and distinct. ctx supplies only the guard.
 //
 // Once the keys are promised, decide runs on the caller's goroutine, with their states at the time now. It returns the
 // changes, or none, and whether a full disk must reject them. An error means that the changes are in doubt.
 func (x *Executor) RunRound(
-	ctx context.Context, tenant string, names []string, above int64,
+	ctx context.Context, tenant string, names []string, options protocol.RoundOptions,
 	decide func(found []coord.State, now time.Time) (changes map[string]coord.Mutation, addsData bool),
 ) (protocol.MultiKeyResult, error) {
-	o, obstacle := x.openRound(ctx, tenant, names, above)
+	o, obstacle := x.openRound(ctx, tenant, names, options)
 	if o == nil {
 		return protocol.MultiKeyResult{Obstacle: obstacle}, nil
 	}
@@ -39,7 +39,7 @@ func (x *Executor) RunRound(
 
 // openRound returns the locked operation for a transaction's round, or nil and the reason why there can be none.
 func (x *Executor) openRound(
-	ctx context.Context, tenant string, names []string, above int64,
+	ctx context.Context, tenant string, names []string, options protocol.RoundOptions,
 ) (*operation, coord.CommitPath) {
 	v, t, ok := x.cluster.Tenants.Ready(ctx, tenant)
 	if !ok {
@@ -63,7 +63,7 @@ func (x *Executor) openRound(
 	}
 	o := x.openAt(opMultiKey, v, t, keys[0].Key, keys[0].Token, coord.Quorum, time.Time{})
 	o.dependsOnTime = true // The transaction's function receives the time.
-	o.multiKey.Prepare(x.env, o.deadline, &o.route.placer, keys, above)
+	o.multiKey.Prepare(x.env, o.deadline, &o.route.placer, keys, options)
 	return o, coord.PathOneRound
 }
 

@@ -34,19 +34,21 @@ func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind 
 	r.peers = append(r.peersBuf[:0], p.Peers()...)
 	cluster.Rank(r.peers, now, r.level, down[:])
 
-	targets := r.targetsBuf[:len(r.peers)]
-	for i, peer := range r.peers {
-		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i], Lag: peer.Repairs.Waited()}
-		targets[i].Stalled = peer.Stalled(now, r.level)
-		r.clocks[i] = peer.NodeClock()
-	}
-
 	// The time after which a call is hedged depends on the replicas that are asked first.
 	asked := coord.Majority(rf)
 	if kind == opRead {
 		asked = protocol.Needed(r.level, rf)
 	}
-	plan.Place(v.Topology.Epoch, rf, targets, p.Sets(r.peers), cluster.HedgeAfter(r.peers, asked))
+	spare := rf - protocol.Needed(max(r.level, coord.Quorum), rf) // Paxos needs a quorum even at level one.
+	trips := cluster.Trips(r.peers, asked, spare)
+
+	targets := r.targetsBuf[:len(r.peers)]
+	for i, peer := range r.peers {
+		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i], Lag: peer.Repairs.Waited()}
+		targets[i].Stalled = peer.Straggles(now, r.level, trips.Durable)
+		r.clocks[i] = peer.NodeClock()
+	}
+	plan.Place(v.Topology.Epoch, rf, targets, p.Sets(r.peers), trips)
 
 	// r.calls gets room for one call to each replica in each of a read's three phases.
 	if size := 3 * len(r.peers); cap(r.calls) < size {

@@ -46,15 +46,18 @@ func (b *hedgeBudget) take() bool {
 const (
 	// SilentAfter is how long a replica with calls in flight may send nothing before other replicas are asked instead.
 	SilentAfter = 20 * time.Millisecond
-	// preemptedWait is how long a phase waits for the other replicas after one replica has rejected the phase's
-	// version because of a Paxos promise. Then the operation stops waiting, and deals with the competing update.
-	preemptedWait = 100 * time.Millisecond
+	// minPreemptedWait is the preemptedWait with fast disks.
+	minPreemptedWait = 100 * time.Millisecond
 	// RequestStragglerWait is how long a client's request waits for nodes whose responses are not essential.
 	RequestStragglerWait = 400 * time.Millisecond
 	// MaintenanceStragglerWait is how long repairs and migrations wait for nodes whose responses are not essential.
 	// Such work should not leave out a node that is only slow.
 	MaintenanceStragglerWait = time.Second
 )
+
+// preemptedWait returns how long a phase waits for the other replicas after one replica has rejected the phase's
+// version because of a Paxos promise. Then the operation stops waiting, and deals with the competing update.
+func (p *ReplicaPlan) preemptedWait() time.Duration { return max(minPreemptedWait, p.durableTrip) }
 
 // nextHedge returns when a phase that has just hedged asks a further replica. By then the replicas already asked have
 // been silent for SilentAfter, so that call is exempt from the limit on hedges (hedgeBudget).

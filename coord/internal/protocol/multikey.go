@@ -75,22 +75,31 @@ type MultiKeyResult struct {
 	BusyKey string
 }
 
+// RoundOptions carries over to a round what the transaction has learned or done before. It may be zero.
+type RoundOptions struct {
+	Above    int64          // Above is a timestamp that the ballot must exceed.
+	Priority coord.Priority // Priority is the transaction's claim on its keys, which does not hold up its own round.
+}
+
 // Prepare sets up a zero MultiKey, whose ReplicaPlan is filled in, for a transaction. The keys are sorted and distinct,
-// and the machine keeps them. The ballot will exceed the timestamp above.
+// and the machine keeps them.
 //
 // The caller has made sure that the cluster's version has multi-key rounds, and that no migration drains them.
-func (m *MultiKey) Prepare(env Environment, deadline Instant, placer Placer, keys []coord.RoundKey, above int64) {
+func (m *MultiKey) Prepare(
+	env Environment, deadline Instant, placer Placer, keys []coord.RoundKey, options RoundOptions,
+) {
 	env.hedges.earn()
 	m.hlc = env.hlc
 	m.deadline = deadline
 	m.placer = placer
 	m.keys = keys
-	m.above = above
+	m.above = options.Above
+	m.priority = options.Priority
 }
 
 // Start implements Machine.
 func (m *MultiKey) Start(now Instant, fx *Effects) {
-	m.roundTrip = expectedRoundTrip(m.hedgeAfter, now, m.deadline)
+	m.roundTrip = expectedRoundTrip(m.durableTrip, now, m.deadline)
 	m.hold = min(max(firstTimeoutTrips*m.roundTrip, coord.MinPromiseHold), coord.MaxPromiseHold)
 	if m.recovery.running {
 		m.beginRecoveryRound(now, fx)
@@ -211,6 +220,10 @@ func (m *MultiKey) Reply(phase Phase, i int, resp Response, now Instant, fx *Eff
 func (m *MultiKey) prepareReply(i int, resp *Response, now Instant, fx *Effects) {
 	r := &m.round
 	r.addPromise(i, resp)
+	if errors.Is(resp.Err, coord.ErrLargeForRound) {
+		m.giveUp(coord.PathLargeValue, fx) // Other replicas may promise, but the proposal would go to this one too.
+		return
+	}
 	if r.prepares.tally.verdict() == won {
 		m.promised(fx)
 		return
@@ -242,6 +255,7 @@ func (m *MultiKey) promised(fx *Effects) {
 			m.giveUp(coord.PathStaleReplica, fx)
 			return
 		case !found.Valued:
+			// Only a node of 0.5.0 gives its promise despite such a value.
 			m.giveUp(coord.PathLargeValue, fx)
 			return
 		case m.mayBeExtended(found):
@@ -295,7 +309,7 @@ func (m *MultiKey) Commit(changes map[string]coord.Mutation, addsData bool, now 
 	changed := false
 	for i, k := range m.keys {
 		change := changes[k.Key]
-		if len(change.Value) > coord.ShortValueBytes {
+		if !coord.FitsRound(len(change.Value)) {
 			m.giveUp(coord.PathLargeValue, fx)
 			return
 		}

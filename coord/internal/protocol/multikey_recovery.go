@@ -17,6 +17,10 @@ import (
 //
 // A replica accepts all versions of a round or none. So the recovery's majority shows it either all of a transaction,
 // which it then completes, or nothing of it, and then its own versions beat the transaction's on every key.
+//
+// For the same reason, it must propose all values at once. They can be large, because the other replicas go on taking
+// writes beside a stale promise. A recovery that moves large values gets more time with each one, and keeps its
+// promises from becoming overdue. Otherwise each recovery would run out of time, or be taken over by the next one.
 
 // keysRecovery is what a recovery carries from one round to the next.
 type keysRecovery struct {
@@ -25,9 +29,14 @@ type keysRecovery struct {
 	lostRounds int           // lostRounds counts the rounds that ended in a backoff.
 	insisted   int           // insisted counts the rounds that were repeated only for a minority's sake.
 
-	fetch    coord.RoundKey           // fetch is the key whose value was asked for last.
-	fetching bool                     // fetching is set while that call is in flight.
-	values   map[string]coord.Version // values has the large values that any round has fetched.
+	// patience is how long the recovery may go without progress. It is 0 if a client waits, whose deadline is fixed.
+	patience time.Duration
+
+	fetch      coord.RoundKey           // fetch is the key whose value was asked for last.
+	fetching   bool                     // fetching is set while that call is in flight.
+	fetchBegan Instant                  // fetchBegan is when it was sent.
+	values     map[string]coord.Version // values has the large values that any round has fetched.
+	fetchTime  time.Duration            // fetchTime is how long they have taken together.
 }
 
 // maxInsisted is how often a recovery that has a majority tries again to reach an overdue promise on another replica.
@@ -37,9 +46,32 @@ var errKeysMove = fmt.Errorf("%w: a migration has begun before the change was co
 
 // PrepareRecovery sets up a zero MultiKey, whose ReplicaPlan is filled in, to recover the promises on some keys. The
 // keys are sorted and distinct, and the machine keeps them. It finds the other keys of those promises by itself.
-func (m *MultiKey) PrepareRecovery(env Environment, deadline Instant, placer Placer, keys []coord.RoundKey) {
-	m.Prepare(env, deadline, placer, keys, 0)
+// The deadline moves while the recovery transfers large values (see Deadline).
+func (m *MultiKey) PrepareRecovery(env Environment, now, deadline Instant, placer Placer, keys []coord.RoundKey) {
+	m.Prepare(env, deadline, placer, keys, RoundOptions{})
 	m.recovery.running = true
+	m.recovery.patience = time.Duration(deadline - now)
+}
+
+// Deadline returns when the operation fails. Its calls need no more time than that.
+func (m *MultiKey) Deadline() Instant { return m.deadline }
+
+// Transfers reports whether the operation has asked for a large value, so that ending it would waste much work.
+func (m *MultiKey) Transfers() bool { return m.recovery.fetch.Key != "" }
+
+// noteFetched gives a recovery that has received another value its usual time again, and that for sending the values.
+func (m *MultiKey) noteFetched(now Instant) {
+	recovery := &m.recovery
+	recovery.fetchTime += time.Duration(now - recovery.fetchBegan)
+	if recovery.patience > 0 {
+		// The time for sending is doubled, because a link may be slower in that direction.
+		m.deadline = max(m.deadline, now.Add(recovery.patience+2*m.sendTime()))
+	}
+}
+
+// sendTime estimates how long the fetched values need to reach all replicas, if these share one link.
+func (m *MultiKey) sendTime() time.Duration {
+	return min(time.Duration(m.rf)*m.recovery.fetchTime, coord.MaxRecoveryHold)
 }
 
 // beginRecoveryRound asks all replicas for a promise, because the promise that is in the way may be on a minority.
@@ -58,6 +90,7 @@ func (m *MultiKey) beginRecoveryRound(now Instant, fx *Effects) {
 	ballot, intent, _ := m.hlc.issueForKeys(m.keyspace, m.keys, m.above+int64(m.recovery.lead), true)
 	m.openRound(ballot, intent)
 	m.resumeAt = now.Add(m.hold)
+	m.round.renewAt = now.Add(m.hold / 2)
 	if m.round.prepares.tally.verdict() == lost {
 		m.loseRecoveryRound(&m.round.prepares, now, fx)
 		return
@@ -163,10 +196,25 @@ func (m *MultiKey) proposeFound(now Instant, fx *Effects) {
 		return
 	}
 
-	m.propose(proposal, coord.ReserveForRead, now, fx)
 	if large {
-		m.resumeAt = m.deadline // Another round would only preempt this proposal, and send the values again.
+		m.proposeLarge(proposal, now, fx)
+		return
 	}
+	m.propose(proposal, coord.ReserveForRead, now, fx)
+}
+
+// proposeLarge proposes values that were fetched, under promises that last until the values have arrived.
+func (m *MultiKey) proposeLarge(proposal []coord.RoundKey, now Instant, fx *Effects) {
+	hold := min(m.sendTime()+coord.MaxPromiseHold, time.Duration(m.deadline-now))
+	endsEarly := now.Add(m.sendTime()) > m.round.renewAt
+	if endsEarly && m.hold < hold {
+		m.hold = hold
+		m.beginRecoveryRound(now, fx)
+		return
+	}
+
+	m.propose(proposal, coord.ReserveForRead, now, fx)
+	m.resumeAt = m.deadline // Another round would only preempt this proposal, and send the values again.
 }
 
 // completeValue reports whether the version found for the key number k has its value, perhaps from a fetch.
@@ -189,9 +237,10 @@ func (m *MultiKey) completeValue(k int) bool {
 func (m *MultiKey) fetch(k int, now Instant, fx *Effects) {
 	m.hold = coord.MaxPromiseHold // Large values may be slow, and other recoveries should not interrupt the next round.
 	m.stage = keysFetching
-	m.resumeAt = now.Add(m.hold)
+	m.resumeAt = max(m.round.renewAt, now.Add(m.roundTrip))
 	if !m.recovery.fetching {
 		m.recovery.fetching = true
+		m.recovery.fetchBegan = now
 		m.recovery.fetch = m.keys[k]
 		fx.call(coord.CallRead, 0, phaseFound, m.round.holders[k].first())
 	}
@@ -205,6 +254,10 @@ func (m *MultiKey) fetchReply(resp *Response, now Instant, fx *Effects) {
 		if recovery.values == nil {
 			recovery.values = map[string]coord.Version{}
 		}
+		// Only a new value is progress. A recovery that got the same one again and again would never end.
+		if known := recovery.values[resp.Key]; known.Change() != resp.Held.Change() {
+			m.noteFetched(now)
+		}
 		recovery.values[resp.Key] = *resp.Held
 	}
 	if m.stage != keysFetching {
@@ -215,6 +268,10 @@ func (m *MultiKey) fetchReply(resp *Response, now Instant, fx *Effects) {
 	k, _ := slices.BinarySearchFunc(m.keys, coord.RoundKey{Key: resp.Key}, coord.RoundKey.Compare)
 	if !m.completeValue(k) {
 		m.backOff(now)
+		return
+	}
+	if now >= m.round.renewAt {
+		m.beginRecoveryRound(now, fx)
 		return
 	}
 	m.proposeFound(now, fx)
@@ -301,6 +358,8 @@ func (m *MultiKey) resumeRecovery(now Instant, fx *Effects) {
 		m.recoveryPromised(now, fx)
 	case m.stage == keysPreparing && prepares.contested():
 		m.loseRecoveryRound(prepares, now, fx)
+	case m.stage == keysFetching && now < m.recovery.fetchBegan.Add(coord.MaxPromiseHold):
+		m.beginRecoveryRound(now, fx) // A new round renews the promises, and the fetch goes on.
 	default:
 		// Messages were lost or replicas are slow. With a fixed timeout, slow replicas could never finish a round.
 		m.hold = min(2*m.hold, coord.MaxPromiseHold)

@@ -17,6 +17,7 @@ type keysRound struct {
 	prepare  *coord.Round
 	prepares quorumCall
 	timesOut Instant // timesOut is when a transaction stops waiting for promises.
+	renewAt  Instant // renewAt is when a recovery's promises have used up half of their hold.
 
 	// These fields sum up what the replicas have returned with their promises, for each key.
 	found   []coord.KeyReport // found has the highest version. Valued is also set if there is no value to fetch.
@@ -189,6 +190,7 @@ func (m *MultiKey) fillCall(call *coord.Call, s Send) (mutates bool) {
 	call.Token = m.keys[0].Token
 	call.Version = *m.outgoing(s.Phase)
 	call.Hold = m.hold
+	call.Priority = m.priority
 	switch s.Phase {
 	case PhasePrepare:
 		call.Round = m.round.prepare

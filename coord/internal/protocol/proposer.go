@@ -162,7 +162,7 @@ const (
 func (p *proposer) begin(now Instant, fx *Effects) {
 	p.applied = noAttempt
 
-	p.roundTrip = expectedRoundTrip(p.roundTrip, now, p.deadline)
+	p.roundTrip = expectedRoundTrip(p.durableTrip, now, p.deadline)
 	p.timeout = firstTimeoutTrips * p.roundTrip
 	p.beginRound(now, fx)
 }

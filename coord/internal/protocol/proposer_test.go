@@ -42,7 +42,7 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 	key := replicasOf(1, "n1", "n2", "n3")
 	p := proposer{
 		ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: createIt{},
-		deadline: Instant(time.Minute), roundTrip: time.Millisecond,
+		deadline: Instant(time.Minute),
 	}
 	var fx Effects
 	expect := func(what string, kind coord.CallKind, calls int) {
@@ -78,7 +78,7 @@ func TestRingChangeBetweenPhases(t *testing.T) {
 func preparing(key *ReplicaPlan) *proposer {
 	p := &proposer{
 		ReplicaPlan: key, hlc: newTestHLC(func() time.Time { return time.Unix(1000, 0) }), chooser: createIt{},
-		deadline: Instant(time.Minute), roundTrip: time.Millisecond,
+		deadline: Instant(time.Minute),
 	}
 	p.begin(0, new(Effects))
 	return p
@@ -197,7 +197,7 @@ func TestLateRejectionLeavesAHint(t *testing.T) {
 	key := replicasOf(1, "n1", "n2", "n3")
 	p := proposer{
 		ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{},
-		deadline: Instant(time.Minute), roundTrip: time.Millisecond, decision: decision{mustRecord: true},
+		deadline: Instant(time.Minute), decision: decision{mustRecord: true},
 	}
 	var fx Effects
 	p.begin(0, &fx)
@@ -269,7 +269,7 @@ func TestRoundWithoutProposalReleasesReplicas(t *testing.T) {
 		key := replicasOf(1, "n1", "n2", "n3")
 		p := proposer{
 			ReplicaPlan: &key, hlc: newTestHLC(wall), chooser: keepIt{},
-			deadline: Instant(time.Minute), roundTrip: time.Millisecond,
+			deadline: Instant(time.Minute),
 		}
 		var fx Effects
 		p.begin(0, &fx)

@@ -53,6 +53,7 @@ type readPass struct {
 	repairs       quorumCall // repairs tracks the replicas that the highest version was written back to.
 	askedForValue Set        // askedForValue are the replicas whose response includes the value.
 	votedLower    Set        // votedLower are the replicas whose vote in repairs is for a version below best.
+	withPromise   Set        // withPromise are the replicas that have reported a multi-key promise for the key.
 
 	// These fields sum up what the replicas have returned.
 	heads          [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.
@@ -144,7 +145,7 @@ func (r *Read) Start(now Instant, fx *Effects) {
 	r.hasValue = true // No version has been found yet, so there is no value to fetch.
 	if r.restores() {
 		// The version from the backup is treated like a version that a replica returned, so the write-back imports it.
-		r.best = *r.transfer.Restored
+		r.adopt(r.transfer.Restored, true, false)
 	}
 	r.ask(now, fx)
 }
@@ -243,6 +244,9 @@ func (r *Read) Reply(phase Phase, i int, resp Response, now Instant, fx *Effects
 	if resp.Err == nil && resp.Held.Compare(&r.heads[i]) > 0 {
 		r.heads[i] = resp.Held.Head
 	}
+	if resp.Err == nil && resp.Promise != coord.NoPromise {
+		r.withPromise = r.withPromise.With(i)
+	}
 
 	switch phase {
 	case phaseRead:
@@ -316,11 +320,7 @@ func (r *Read) observe(i int, resp *Response) {
 	order := held.Compare(&r.best.Head)
 	switch {
 	case order > 0:
-		r.best = *held
-		r.hasValue = hasValue
-		r.promised = promised
-		// The votes so far were for a lower version, and must not count towards committing this one.
-		r.votedLower = r.repairs.asked | r.repairs.tally.yes
+		r.adopt(held, hasValue, promised)
 	case order == 0:
 		r.promised = r.promised || promised
 		// A stripped copy shows that the value has expired, and so takes precedence over a copy that has the bytes.
@@ -329,6 +329,16 @@ func (r *Read) observe(i int, resp *Response) {
 			r.hasValue = true
 		}
 	}
+}
+
+// adopt makes v the highest version found. It is the only way to replace r.best, because nothing that the read knows
+// about one version holds for another.
+func (r *Read) adopt(v *coord.Version, hasValue, promised bool) {
+	r.best = *v
+	r.hasValue = hasValue
+	r.promised = promised
+	// The votes so far were for another version, and must not count towards committing this one.
+	r.votedLower = r.repairs.asked | r.repairs.tally.yes
 }
 
 // observeLate records a version that comes too late to be returned. If it is higher, the read is not

@@ -61,7 +61,7 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 		}
 		// After a rejection for a Paxos promise, the quorum may depend on a silent replica, so the wait is limited.
 		// After a split vote, the read goes on to Paxos at once.
-		waiting := r.giveUp.run(now, preemptedWait)
+		waiting := r.giveUp.run(now, r.preemptedWait())
 		if !waiting || r.repairs.splitVote(r.Targets) {
 			_, _, above := r.repairs.preempted()
 			r.contend(above, now, fx)
@@ -157,7 +157,6 @@ func (r *Read) beginPaxos(above int64, now Instant, fx *Effects) {
 		hlc:         r.hlc,
 		chooser:     r,
 		deadline:    r.deadline,
-		roundTrip:   r.hedgeAfter,
 		read:        precedingRead{restores: r.restores(), repeats: !r.restores(), wall: r.wall},
 		above:       max(above, r.best.Timestamp),
 	}
@@ -193,8 +192,7 @@ func (r *Read) concludePaxos(fx *Effects) {
 		r.fail(p.err, fx)
 		return
 	}
-	r.best = *p.result()
-	r.hasValue = true
+	r.adopt(p.result(), true, false)
 	r.respond(fx)
 }
 

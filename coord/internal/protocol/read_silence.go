@@ -81,16 +81,23 @@ func (r *Read) bypassHolders(now Instant, fx *Effects) {
 func (r *Read) forgetHolders() {
 	silent := r.sources()
 	r.asks.tally.yes &^= silent
-	r.best = coord.Version{}
+	for i := range silent.all() {
+		r.heads[i] = coord.Head{}
+		r.asks.fail(i, errNoResponse)
+	}
+
+	var highest coord.Version
+	promised := false
 	for i := range r.Targets {
-		if silent.has(i) {
-			r.heads[i] = coord.Head{}
-			r.asks.fail(i, errNoResponse)
-		} else if r.heads[i].Compare(&r.best.Head) > 0 {
-			r.best.Head = r.heads[i]
+		switch order := r.heads[i].Compare(&highest.Head); {
+		case order > 0:
+			highest.Head = r.heads[i]
+			promised = r.withPromise.has(i)
+		case order == 0:
+			promised = promised || r.withPromise.has(i)
 		}
 	}
-	r.hasValue = !r.best.Exists() || r.best.Tombstone || r.best.Stripped
+	r.adopt(&highest, !highest.HasValue(), promised)
 }
 
 // stopWaiting continues the read without the replicas that have not responded in time.

@@ -36,7 +36,10 @@ type ReplicaPlan struct {
 	// key, and is empty otherwise.
 	sets       [2]ReplicaSet
 	hedgeAfter time.Duration // hedgeAfter is how long to wait for a response before one more replica is asked.
-	outdated   bool          // outdated is set if a replica knows a newer ring.
+	// durableTrip is the expected round trip of a call that waits for a replica's disk. The calls of Paxos do, so each
+	// wait after which a round counts as dead is a multiple of it.
+	durableTrip time.Duration
+	outdated    bool // outdated is set if a replica knows a newer ring.
 }
 
 // NewReplicaPlan returns a ReplicaPlan that has a key but no replicas yet. The operation may wait for unreachable
@@ -45,14 +48,20 @@ func NewReplicaPlan(keyspace, key string, token ring.Token, level coord.Level, d
 	return ReplicaPlan{keyspace: keyspace, key: key, token: token, level: level, retry: retryWindow{due: due}}
 }
 
+// Trips are the times within which healthy replicas respond.
+type Trips struct {
+	Read    time.Duration // Read is that of a call which needs no commit. One more replica is asked after it.
+	Durable time.Duration // Durable is that of a call which waits for the disk. It is at least Read.
+}
+
 // Place sets the replicas that the ring of an epoch has chosen. The sets contain indexes of targets.
-// One more replica is asked if a response takes longer than hedgeAfter.
-func (p *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, hedgeAfter time.Duration) {
+func (p *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]ReplicaSet, trips Trips) {
 	p.Epoch = epoch
 	p.rf = rf
 	p.Targets = targets
 	p.sets = sets
-	p.hedgeAfter = hedgeAfter
+	p.hedgeAfter = trips.Read
+	p.durableTrip = trips.Durable
 	p.outdated = false
 	p.retry.endPause() // The operation stops waiting for the former ring's unreachable replicas.
 }

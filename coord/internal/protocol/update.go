@@ -34,7 +34,6 @@ func (u *Update) Prepare(env Environment, deadline Instant, requests []*UpdateRe
 	u.requests = requests
 	u.proposer.hlc = env.hlc
 	u.proposer.deadline = deadline
-	u.proposer.roundTrip = u.hedgeAfter
 
 	if first := &requests[0].Request; first.IdempotencyKey != "" {
 		u.idempotent = &idempotentUpdate{fingerprint: first.Fingerprint, attempt: attempt, poll: recordPoll{at: Never}}

@@ -26,8 +26,7 @@ type gate struct {
 
 // invite starts the time in which a request may join.
 func (u *Update) invite(now Instant) {
-	p := &u.proposer
-	window := min(invitationTrips*p.roundTrip, time.Duration(p.deadline-now)/4)
+	window := min(invitationTrips*u.durableTrip, time.Duration(u.proposer.deadline-now)/4)
 	u.gate = gate{invitesUntil: now.Add(window), closed: u.requests[0].Gated}
 }
 

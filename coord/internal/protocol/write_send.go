@@ -97,7 +97,7 @@ func (w *Write) decide(now Instant, fx *Effects) {
 			return
 		}
 		// After a rejection for a Paxos promise, the quorum may depend on a silent replica, so the wait is limited.
-		waiting := w.sends.giveUp.run(now, preemptedWait)
+		waiting := w.sends.giveUp.run(now, w.preemptedWait())
 		if !waiting {
 			_, _, above := w.sends.preempted()
 			w.beginPaxos(above, now, fx)
@@ -200,7 +200,6 @@ func (w *Write) beginPaxos(above int64, now Instant, fx *Effects) {
 		hlc:         w.hlc,
 		chooser:     w,
 		deadline:    w.deadline,
-		roundTrip:   w.hedgeAfter,
 		// A multi-key promise rejects even a version above its ballot. A proposal below the version would let a stray
 		// copy of that version take effect a second time.
 		above: max(above, w.version.Timestamp),

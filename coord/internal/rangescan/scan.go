@@ -39,7 +39,7 @@ const (
 // Keys reads single keys, and does not wait for locks. *kv.Executor implements Keys.
 type Keys interface {
 	Read(context.Context, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
-	Trip(tenant, key string) time.Duration
+	Trips(tenant, key string) protocol.Trips
 	Charge(tenant string, bytes int)
 }
 
@@ -77,6 +77,13 @@ func (s *Span) Confirms(earlier *Span) bool {
 	}
 	return slices.EqualFunc(s.written(), earlier.written(), func(a, b *coord.Entry) bool {
 		return a.Key == b.Key && a.Change == b.Change
+	})
+}
+
+// ExpiredSince reports whether a value that an earlier scan has found live has expired. s must confirm that scan.
+func (s *Span) ExpiredSince(earlier *Span) bool {
+	return !slices.EqualFunc(s.written(), earlier.written(), func(e, before *coord.Entry) bool {
+		return e.Exists || !before.Exists
 	})
 }
 
@@ -184,7 +191,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 	}
 
 	members := s.Cluster.ScanForClient(view, tenant, s.CommonPrefix())
-	members.SilentAfter = s.Keys.Trip(s.Tenant, s.CommonPrefix())
+	members.SilentAfter = s.Keys.Trips(s.Tenant, s.CommonPrefix()).Read
 	if claim := (coord.Claim{Transaction: s.Priority.Since, For: s.PriorityFor}); claim.Valid() {
 		members.Claim(claim)
 	}

@@ -91,6 +91,9 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	if direct == nil && seed%7 >= 1 && seed%7 <= 3 {
 		s.swarm.enableTransactions(s.dice)
 	}
+	if direct == nil && seed%7 == 3 {
+		s.swarm.enableMutes(s.dice)
+	}
 	if direct == nil && seed%4 == 2 {
 		s.swarm.groups = true
 		s.swarm.nodes = max(s.swarm.nodes, 4+s.IntN(maxSimMembers-3))

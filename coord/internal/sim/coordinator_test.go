@@ -293,8 +293,9 @@ func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 	}
 	sub := a.replicaPlan()
 	*sub = protocol.NewReplicaPlan(k.tenant, k.key, k.token, a.level, a.deadline)
-	sub.Place(v.Topology.Epoch, t.ReplicationFactor, a.targets[:len(peers)], p.Sets(peers),
-		cluster.HedgeAfter(peers, asked))
+	trip := cluster.HedgeAfter(peers, asked) // The simulated nodes report no time for their commits.
+	trips := protocol.Trips{Read: trip, Durable: trip}
+	sub.Place(v.Topology.Epoch, t.ReplicationFactor, a.targets[:len(peers)], p.Sets(peers), trips)
 	for i, p := range peers {
 		sub.Targets[i] = protocol.Target{Node: p.Node.UUID, Down: down[i]}
 		a.heartbeat[i] = p.NodeClock()
@@ -357,6 +358,9 @@ func (a *simAttempt) send(send protocol.Send) {
 	var content coord.Call
 	a.fx.FillCall(&content, a.machine, send)
 	s := a.s
+	if a.multi != nil {
+		a.deadline = a.multi.machine.Deadline()
+	}
 	p := a.peers[send.Target]
 	n := p.Replica.(*simLink).n
 	call := s.newCall(&simCall{
@@ -378,6 +382,7 @@ func (a *simAttempt) send(send protocol.Send) {
 	switch {
 	case content.Kind == coord.CallApply:
 		call.record = s.sending(a, send.Phase, &call.version, n)
+		s.checkCopy(a, call.record)
 	case a.multi == nil:
 	case content.Kind == coord.CallRead:
 		s.figures.rounds[roundFetched]++

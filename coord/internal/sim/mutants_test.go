@@ -110,6 +110,7 @@ var plantedBugs = []plantedBug{
 	{mutant.RecoveryTrustsMajority, "a recovery skips a key on which a majority agrees", "rounds"},
 	{mutant.RecoveryGivesUp, "a recovery that fails releases its promises", "rounds"},
 	{mutant.ProposesBelowWrite, "a rejected write goes on with a ballot below its version", "transactions"},
+	{mutant.BypassForgetsPromise, "a read that goes on without a silent replica forgets the promises of others", ""},
 }
 
 // directions change the configuration that a seed has drawn, so that a run

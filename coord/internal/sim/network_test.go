@@ -170,11 +170,26 @@ func (call *simCall) respond() {
 		call.lose()
 		return
 	}
+	call.mute()
 	if call.attempt != nil && call.attempt.gen == call.gen && s.strikes(faultLateResponse) {
 		call.withhold()
 		return
 	}
 	s.plan(s.now.Add(s.transit()), call)
+}
+
+// mute may make a node silent for a coordinator, after it has told a read of a version that no other replica has.
+func (call *simCall) mute() {
+	s := call.s
+	if s.swarm.mutes == 0 || s.healed || call.kind != coord.CallHead || call.attempt == nil || !call.attempt.reading {
+		return
+	}
+	reported := call.key.records[identityOf(&call.held.Head)]
+	if reported != nil && reported.storedBy.size() == 1 && s.chance(s.swarm.mutes) {
+		link := call.c.links[call.n.index]
+		link.cutOut = s.until(300*time.Millisecond, time.Second)
+		s.noteNode(call.n, "%s is silent for %s until %v", call.n.id, call.c.id, time.Duration(link.cutOut))
+	}
 }
 
 // lateResponse is a response that waits until its operation has moved on to another phase. A random delay would

@@ -51,6 +51,7 @@ type record struct {
 	storedAt int64     // the number of the event in which a replica first stored it
 	storedBy nodeSet   // the replicas that have stored it for calls of the epoch storedIn
 	storedIn uint64
+	unwarned bool // a replica has reported it to a read without a multi-key promise
 }
 
 // first returns the first version that made the same change.

@@ -141,6 +141,9 @@ func (n *simReplica) arrive(call *simCall) {
 			call.lowWaterMark, call.undecided = n.promises.Report(&call.key.position, &held.Head,
 				n.lowWaterMark(call.key))
 			call.undecided = max(call.undecided, inRound)
+			if reported := n.data[call.key.index].record; reported != nil && call.promise == coord.NoPromise {
+				reported.unwarned = true
+			}
 			if call.kind == coord.CallHead {
 				call.held.Value = nil
 			}

@@ -16,6 +16,7 @@ import (
 //	R4  A transaction is told that it has committed, or that it has not, only if that is so for good.
 //	R5  Nothing else commits on a key of an undecided transaction, and no migration begins.
 //	R6  A replica that holds a version of an undecided transaction has a promise for its key.
+//	R7  Nobody copies a version of an undecided round that replicas have only ever reported with a promise.
 
 // nodeSet is a set of replicas.
 type nodeSet uint32
@@ -335,6 +336,13 @@ func (s *sim) noteStored(n *simReplica, k *simKey, v *record, epoch uint64) {
 	}
 	if last := len(k.chosen) - 1; last < 0 || compareIdentity(head, k.chosen[last].head) > 0 {
 		k.chosen = append(k.chosen, chosenVersion{head, s.steps})
+	}
+}
+
+// checkCopy checks R7 for a version that is sent by itself. R6 notices such a copy only if a replica stores it.
+func (s *sim) checkCopy(a *simAttempt, v *record) {
+	if v != nil && v.round != nil && !v.round.decided && !v.unwarned {
+		s.violate(a.key, "R7", "attempt %d copies %s of an undecided round", a.serial, s.name(&v.version.Head))
 	}
 }
 

@@ -88,7 +88,8 @@ func (n *simReplica) decideRound(call *simCall) {
 		content := call.content()
 		keys := make([]acceptor.Key, len(call.multi.keys))
 		for i, k := range call.multi.keys {
-			keys[i] = acceptor.Key{Position: k.position, Held: &n.data[k.index].version.Head, Mark: n.lowWaterMark(k)}
+			held := &n.data[k.index].version
+			keys[i] = acceptor.Key{Position: k.position, Held: &held.Head, Size: len(held.Value), Mark: n.lowWaterMark(k)}
 		}
 		if call.kind == coord.CallPrepareKeys {
 			call.err = n.prepareKeys(call, content, keys)

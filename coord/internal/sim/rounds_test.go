@@ -112,7 +112,7 @@ func (t *simTransaction) begin(c *simCoordinator) {
 	}
 
 	a := s.newAttempt(c, t.parts[0], coord.Quorum, &simMultiKey{transaction: t})
-	a.multi.machine.Prepare(c.env, a.deadline, &a.multi.placer, keys, t.above)
+	a.multi.machine.Prepare(c.env, a.deadline, &a.multi.placer, keys, protocol.RoundOptions{Above: t.above})
 	a.machine.Start(s.now, &a.fx)
 	a.dispatch()
 }
@@ -302,7 +302,7 @@ func (c *simCoordinator) recover(k *simKey, keys []coord.RoundKey) {
 	op.done = func(error) { c.recovering[k.index] = false }
 
 	a := s.newAttempt(c, op, coord.Quorum, new(simMultiKey))
-	a.multi.machine.PrepareRecovery(c.env, a.deadline, &a.multi.placer, keys)
+	a.multi.machine.PrepareRecovery(c.env, s.now, a.deadline, &a.multi.placer, keys)
 	a.machine.Start(s.now, &a.fx)
 	a.dispatch()
 }

@@ -228,7 +228,7 @@ func (s *scenario) place(sub *protocol.ReplicaPlan, epoch uint64, hedgeAfter tim
 	if len(r.new) > 0 {
 		sets[1] = protocol.NewReplicaSet(next, len(r.new))
 	}
-	sub.Place(epoch, rf, targets, sets, hedgeAfter)
+	sub.Place(epoch, rf, targets, sets, protocol.Trips{Read: hedgeAfter, Durable: hedgeAfter})
 }
 
 // down returns why a node cannot be reached, or nil.

@@ -88,6 +88,7 @@ type swarm struct {
 	onlyRead     float64       // share of their keys that they do not change
 	strands      float64       // share of the proposals of multi-key rounds that reach only a few replicas
 	stragglers   float64       // chance that such a proposal reaches another replica late
+	mutes        float64       // chance that a node falls silent for a coordinator once it has reported a version
 	large        float64       // share of plain writes whose value does not come with a promise
 	sweep        time.Duration // mean time between sweeps of a node's overdue promises; 0: none
 
@@ -285,8 +286,8 @@ func (w *swarm) String() string {
 	}
 	return fmt.Sprintf("coordinators=%d nodes=%d groups=%t factors=%v keys=%d clients=%d timeout=%v "+
 		"idempotent=%g levels=%v skew=%v drift=%d brutal=%t churn=%v%v collect=%v "+
-		"transactions=%g strands=%g sweep=%v faults=%v",
+		"transactions=%g strands=%g mutes=%g sweep=%v faults=%v",
 		w.coordinators, w.nodes, w.groups, w.tenants, w.keys, w.clients, w.timeout,
 		w.idempotent, w.levels[1:], w.skew, w.drift, w.brutal, w.churn, w.changes, w.collect,
-		w.transactions, w.strands, w.sweep, on)
+		w.transactions, w.strands, w.mutes, w.sweep, on)
 }

@@ -52,6 +52,15 @@ func (w *swarm) enableTransactions(d dice) {
 	w.keys = max(w.keys, 2*len(w.tenants))
 }
 
+// enableMutes lets nodes report a version and then fall silent, so that reads must go on without that version. It
+// also provides what such a read may find instead: stranded transactions, beside writes that have reached one replica.
+func (w *swarm) enableMutes(d dice) {
+	w.mutes = d.pick(0.05, 0.3)
+	w.strands = max(w.strands, 0.2)
+	w.deletes = d.pick(0.2, 0.5)
+	w.enable(faultPartialWrite, d)
+}
+
 // nameBeside returns an unused name for a key that has the replicas of another key at the first epoch.
 func (s *sim) nameBeside(other *simKey) string {
 	e := s.epochs[0]

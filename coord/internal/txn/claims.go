@@ -10,6 +10,7 @@ import (
 // claims says what a group asks later requests to leave alone (coord.Priority). Each read or scan renews its claim.
 type claims struct {
 	keys, ranges bool
+	waiting      bool   // waiting is set while the group only polls its keys.
 	unlocked     keySet // unlocked has the keys that the group has claimed, but does not lock.
 }
 
@@ -45,20 +46,37 @@ func (g *group) inGracePeriod() bool {
 
 // claimTime returns how long a claim must last, so that the next read renews it in time, however many keys there are.
 func (g *group) claimTime() time.Duration {
-	return max(claimTrips*g.trip(), 2*(g.took.collect+g.took.check))
+	phases := min(2*(g.took.collect+g.took.check), abortAfter) // The claim of a dead coordinator lasts as long.
+	if g.claims.waiting {
+		return max(claimTrips*g.pollInterval(), phases)
+	}
+	return max(claimTrips*g.trip(), phases)
+}
+
+// priority returns the group's claim.
+func (g *group) priority() coord.Priority { return coord.Priority{Since: g.since, Exclusive: true} }
+
+// leaveClaimsToEnd makes endClaims cover all keys, after a round without the accept that would have ended the claims.
+func (g *group) leaveClaimsToEnd() {
+	if !g.claims.keys {
+		return
+	}
+	for _, k := range g.keys {
+		g.claims.unlocked.put(k.name, false)
+	}
 }
 
 // withClaim returns the options with the group's claim added, if wanted is set.
 func (g *group) withClaim(wanted bool, options protocol.ReadOptions) protocol.ReadOptions {
 	if wanted {
-		options.Priority = coord.Priority{Since: g.since, Exclusive: true}
+		options.Priority = g.priority()
 		options.PriorityFor = g.claimTime()
 	}
 	return options
 }
 
 // endClaims ends the group's claims in the background. The claim on a locked key ends with the unlock instead.
-// A claim whose end gets lost expires within a second.
+// A claim whose end gets lost expires after claimTime.
 func (g *group) endClaims() {
 	if len(g.unfinished) > 0 {
 		return // These members go on in another group, and keep their place.
@@ -74,9 +92,9 @@ func (g *group) endClaims() {
 	}
 
 	// A short claim on a key is not worth a further read.
-	if len(g.claims.unlocked) > 0 && g.claimTime() > 2*graceTrips*g.trip() {
+	if len(g.claims.unlocked) > 0 && g.claimTime() > 2*graceTrips*g.pollInterval() {
 		// A claim without a duration ends the earlier claim.
-		ending := protocol.ReadOptions{HeadOnly: true, Priority: coord.Priority{Since: g.since, Exclusive: true}}
+		ending := protocol.ReadOptions{HeadOnly: true, Priority: g.priority()}
 		ignored := make(chan finding, len(g.claims.unlocked))
 		for name := range g.claims.unlocked {
 			g.startRead(&key{name: name}, time.Time{}, ending, ignored)

@@ -291,11 +291,27 @@ func tokenOf(lease *coord.State) int64 {
 	return held.Token
 }
 
+// checkAt is the check of a transaction that judges expiry at now.
+//
+// A check that finds a value newly expired is repeated. A multi-key round may have found that value live, and so comes
+// before this transaction. The read of the value has waited for the round, but the other reads may have missed its
+// changes. The time stays the same, or values that expire one after another would fail every check.
+func (g *group) checkAt(now time.Time) error {
+	for {
+		err := g.check(now)
+		passed := err == nil && g.complete() && g.ranges.confirmed()
+		if !passed || !g.foundExpiry {
+			return err
+		}
+	}
+}
+
 // check reads the versions of the keys, the ranges and the transaction record again, and checks expiry at now.
 // Changed keys must be locked or read anew. If the record shows that the transaction was aborted, the attempt ends.
 func (g *group) check(now time.Time) error {
 	began := time.Now()
 	defer func() { g.took.check = time.Since(began) }()
+	g.foundExpiry = false
 	heads := protocol.ReadOptions{HeadOnly: true, At: now}
 	return g.scanDuring(g.withClaim(g.claims.ranges, heads), func() error { return g.checkKeys(heads) })
 }
@@ -356,7 +372,11 @@ func (g *group) takeChecked(f *finding) {
 	// A key that the group has locked needs the check too, because a plain write replaces a lock.
 	unchanged := k.unchanged(&f.state)
 	usable := g.observeLock(k, &f.state)
-	if !unchanged || !usable {
+	switch {
+	case !unchanged || !usable:
 		k.collected = false
+	case k.state.Exists && !f.state.Exists:
+		k.state.Exists = false
+		g.foundExpiry = true
 	}
 }

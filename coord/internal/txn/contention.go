@@ -19,7 +19,7 @@ const (
 	claimTrips = 4
 	// commitTrips is how many round trips a delayed transaction keeps back for the commit and the response.
 	commitTrips = 4
-	// minTrip is the shortest result of Store.Trip.
+	// minTrip is the shortest result of Manager.trip.
 	minTrip = 2 * time.Millisecond
 )
 
@@ -70,6 +70,10 @@ func (g *group) wait() error {
 	// A delayed member gives up shortly before its deadline, so that its client learns that nothing was applied.
 	g.markDelayed()
 	g.noteContestedKeys()
+	g.dropLateMembers()
+	if len(g.members) == 0 {
+		return nil
+	}
 
 	// This is wait-die: an older request may be waiting for the group's locks, so keeping them could be a deadlock.
 	blockerIsOlder := g.blocker() <= g.since
@@ -78,12 +82,25 @@ func (g *group) wait() error {
 	}
 
 	// The pause is random, so that competing groups do not try again in step.
-	slept := backoff.Sleep(g.ctx, rand.N(g.trip()))
+	slept := backoff.Sleep(g.ctx, rand.N(g.pollInterval()))
 	if !slept {
 		return cluster.AbandonError(g.ctx)
 	}
 	g.beginClaims()
 	return g.pollKeys()
+}
+
+// dropLateMembers ends the waiting members that would give up before their commit, even if the keys were free now.
+// The oldest request is next. If it took the keys only to give up, all behind it would be as late when their turn came.
+func (g *group) dropLateMembers() {
+	acquire := g.trip() // The promises of a round take one round trip, and locks two.
+	if g.roundObstacle() != coord.PathOneRound {
+		acquire *= 2
+	}
+	for _, tx := range g.members {
+		tx.do(func() error { return tx.checkTimeLeft(tx.margin + min(acquire, tx.margin)) })
+	}
+	g.removeEnded()
 }
 
 // reportNewConflicts reports the blocked keys for which the group has not waited before.
@@ -116,7 +133,18 @@ func (g *group) mayPostpone(stuck map[*member]bool) bool {
 // pollKeys admits the members that wait for the group's keys, and reads which keys other requests hold or claim.
 func (g *group) pollKeys() error {
 	g.invite(everyMember)
-	return g.check(time.Time{})
+
+	// The claims of a group that waits last only until its next poll. It may give up, and they would block all others.
+	g.claims.waiting = true
+	brief := g.claimTime()
+	err := g.check(time.Time{})
+	g.claims.waiting = false
+
+	// If it is the group's turn, its claims must last until its next calls have passed the disks.
+	if err == nil && g.claims.keys && g.blocker() == 0 && g.claimTime() > 2*brief {
+		return g.check(time.Time{})
+	}
+	return err
 }
 
 // mayHoldLocks reports whether a key may have the lock of the current attempt.

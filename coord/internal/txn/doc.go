@@ -50,6 +50,13 @@
 // A write that replaces a lock after the check is ordered after T. Such a write would have replaced T's value anyway,
 // so T's change of that key is dropped.
 //
+// # Expiry
+//
+// An expiry changes no version, but orders transactions: one that has found a value live comes before one that finds
+// it expired. The first may be a round that has not stored its changes yet. No read reports the expiry before that
+// round is decided, because the round has promised the key. So the invariant is that a transaction relies on an expiry
+// only if a read has reported it before the transaction's last check began.
+//
 // # Ranges and leases
 //
 // The collect and the check scan each range (package rangescan). There are no range locks: a key that appears after the
@@ -86,6 +93,9 @@
 // A request that is 8 round trips old claims priority on its keys (coord.Priority), so that younger requests cannot
 // overtake it for ever. A range, and the keys of a transaction that only reads, are claimed only after a failed check.
 // Claims end with the transaction.
+//
+// A round trip in these rules is that of a call which waits for the disks, so slow disks make no live writer look dead.
+// With slow disks, groups also use their claims to take turns with rounds, because locks would take too long.
 //
 // The command "make test PART=txn" tests this package, and PART=rangescan adds the transactions with ranges.
 package txn

@@ -34,13 +34,25 @@ func newDecision(g *group, now time.Time) *decision {
 		k.use = keyUse{}
 	}
 	return &decision{
-		g:        g,
-		now:      now,
-		outcomes: make([]outcome, 0, len(g.members)),
-		changes:  make(map[string]coord.Mutation, len(g.attempt.tried)),
-		// A commit takes two round trips and a synced write. A check takes one round trip, but may have been delayed.
-		commitTime: g.took.check + min(2*g.took.check, commitTrips*g.trip()),
+		g:          g,
+		now:        now,
+		outcomes:   make([]outcome, 0, len(g.members)),
+		changes:    make(map[string]coord.Mutation, len(g.attempt.tried)),
+		commitTime: g.commitTime(),
 	}
+}
+
+// commitTime estimates how long the commit takes, from the check or the promises. These take one round trip, but may
+// have been delayed.
+func (g *group) commitTime() time.Duration {
+	if g.attempt.record == nil {
+		return g.took.check + min(g.took.check, g.trip()) // The accept of a round takes one round trip.
+	}
+
+	// That of a record takes two, and waits for the disks, which the check has not done.
+	trips := g.m.store.Trips(g.tenant, g.anyName())
+	disks := g.trip() - trips.Read
+	return g.took.check + min(2*g.took.check, commitTrips*trips.Read) + max(disks, 0)
 }
 
 // outcome is what one member gets once the changes before it are committed.

@@ -40,6 +40,8 @@ type group struct {
 	memberEnded chan struct{} // memberEnded is signalled when a member has ended.
 	keys        []*key        // keys are the keys of the members, sorted by name.
 	ranges      ranges
+	// foundExpiry is set if the last check was the first to find that some value has expired.
+	foundExpiry bool
 
 	rounds  rounds
 	attempt attempt
@@ -192,7 +194,7 @@ func (g *group) run() (unfinished []*member) {
 	if g.committedHotKey {
 		// The next group could not lock the key before the unlock anyway. If that group starts only then, it includes
 		// the next transactions of the clients that have just had their responses.
-		backoff.Wait(g.ctx, gatherTrips*g.m.store.Trip(g.tenant, ""), g.unlocked)
+		backoff.Wait(g.ctx, gatherTrips*g.m.trip(g.tenant, ""), g.unlocked)
 	}
 
 	// Postponed and remaining members run again, unless they have ended or their own deadline has passed.
@@ -345,7 +347,7 @@ func (g *group) conclude() error {
 	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
 	// read would count as expired.
 	now := g.m.options.Wall()
-	if err := g.phase("check", func() error { return g.check(now) }); err != nil {
+	if err := g.phase("check", func() error { return g.checkAt(now) }); err != nil {
 		return err
 	}
 	if !g.complete() || !g.ranges.confirmed() {
@@ -469,9 +471,14 @@ func (g *group) needsLocks() bool {
 	return slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable })
 }
 
-// trip returns the usual round-trip time to the replicas of the first key, as an estimate for all keys.
+// pollInterval is Manager.pollInterval for the first key, as an estimate for all keys.
+func (g *group) pollInterval() time.Duration {
+	return g.m.pollInterval(g.tenant, g.anyName())
+}
+
+// trip is Manager.trip for the first key, as an estimate for all keys.
 func (g *group) trip() time.Duration {
-	return g.m.store.Trip(g.tenant, g.anyName())
+	return g.m.trip(g.tenant, g.anyName())
 }
 
 // phase runs a part of the protocol, and records the duration in the members' traces.

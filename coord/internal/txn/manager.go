@@ -26,14 +26,14 @@ type Store interface {
 	Prepare(coord.UpdateRequest)
 	// RunRound commits a transaction in one multi-key round, or says why not.
 	RunRound(
-		ctx context.Context, tenant string, names []string, above int64,
+		ctx context.Context, tenant string, names []string, options protocol.RoundOptions,
 		decide func(found []coord.State, now time.Time) (changes map[string]coord.Mutation, addsData bool),
 	) (protocol.MultiKeyResult, error)
 	// Recoveries counts the recoveries of multi-key promises.
 	Recoveries() (succeeded, failed uint64)
 	Inspect(ctx context.Context, tenant, key string) ([]coord.Copy, error)
-	// Trip returns the usual round trip to the replicas of a key.
-	Trip(tenant, key string) time.Duration
+	// Trips returns the usual round trips to the replicas of a key.
+	Trips(tenant, key string) protocol.Trips
 	// Reachable reports whether a quorum of a key's replicas is expected to respond.
 	Reachable(tenant, key string) bool
 	// Home returns the keys of a tenant that lie in the coordinator's own group.
@@ -161,6 +161,20 @@ func (m *Manager) Stats() coord.TransactionStats {
 	stats.Queued = m.queued.Load()
 	stats.Recoveries, stats.FailedRecoveries = m.store.Recoveries()
 	return stats
+}
+
+// trip returns the unit of all waits for other requests: the round trip of a call that waits for the disks of a key's
+// replicas, as those of a lock and a commit do. It is capped, or very slow disks would leave no time after a wait.
+func (m *Manager) trip(tenant, key string) time.Duration {
+	trips := m.store.Trips(tenant, key)
+	return max(trips.Read, min(trips.Durable, m.options.WriteTimeout/graceTrips))
+}
+
+// pollInterval returns the usual time between two reads of a key for which a request waits. A read needs no commit, so
+// even with slow disks, the request learns soon that the key is free.
+func (m *Manager) pollInterval(tenant, key string) time.Duration {
+	trips := m.store.Trips(tenant, key)
+	return max(trips.Read, min(trips.Durable/graceTrips, maxPause))
 }
 
 // count adds to a field of m.stats.

@@ -358,7 +358,7 @@ func (q *queue) startSoon() {
 	if q.timer != nil {
 		return
 	}
-	q.timer = time.AfterFunc(gatherTrips*q.m.store.Trip(q.tenant, ""), func() {
+	q.timer = time.AfterFunc(gatherTrips*q.m.trip(q.tenant, ""), func() {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		q.timer = nil

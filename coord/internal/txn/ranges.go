@@ -22,6 +22,7 @@ type scannedRange struct {
 	span      *rangescan.Span // span is the result of the last scan, or nil.
 	blocker   coord.Since     // blocker is the start time of the oldest other transaction with a lock in span, or 0.
 	confirmed bool            // confirmed is set if the last two scans agree, and have met no such lock.
+	expired   bool            // expired is set if they agree, but a value has expired between them.
 	// tooLarge is the limit that a scan has exceeded. Only a function that reads the range fails, so that a retry still
 	// gets its stored response.
 	tooLarge error
@@ -86,6 +87,7 @@ func (g *group) scanDuring(options protocol.ReadOptions, onKeys func() error) er
 	// The scans are valid even if onKeys has failed. Another transaction's lock in a range makes the group wait.
 	for _, s := range g.ranges {
 		g.observeRangeLocks(s)
+		g.foundExpiry = g.foundExpiry || s.expired
 	}
 	return keysErr
 }
@@ -106,6 +108,7 @@ func (tx *member) whileAlive(parent context.Context) (context.Context, context.C
 // take records the result of a scan.
 func (s *scannedRange) take(span *rangescan.Span, err error) error {
 	s.confirmed = err == nil && s.blocker == 0 && span.Confirms(s.span)
+	s.expired = s.confirmed && span.ExpiredSince(s.span)
 	s.span = span
 	s.blocker = 0
 

@@ -83,7 +83,7 @@ func (m *Manager) readAfterLock(
 	levelOne := req.Level == coord.One || (req.Level == coord.LevelDefault && m.options.DefaultLevel == coord.One)
 	if levelOne {
 		deadline, _ := ctx.Deadline()
-		timeout := min(graceTrips*m.store.Trip(req.Tenant, req.Key), time.Until(deadline)/2)
+		timeout := min(graceTrips*m.trip(req.Tenant, req.Key), time.Until(deadline)/2)
 		waitCtx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}

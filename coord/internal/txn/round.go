@@ -22,6 +22,10 @@ const (
 	maxRounds = 4
 	// sharedTrips is for how many round trips the readers of a shared key take locks, before they try rounds again.
 	sharedTrips = 250
+	// lockingTrips is about how many round trips a transaction with locks needs while other coordinators want its keys.
+	lockingTrips = 32
+	// maxTurns is how many refusals a group that queuesForRounds may have, besides those of maxRefusals and maxRounds.
+	maxTurns = 16
 )
 
 // rounds is the state of a group's tries to commit in one multi-key round of Paxos, without locks and record.
@@ -29,6 +33,7 @@ type rounds struct {
 	obstacle coord.CommitPath // obstacle is why the group takes locks, or coord.PathOneRound while it need not.
 	begun    int
 	refused  int
+	turns    int   // turns counts the refused rounds after which the group has waited for its turn.
 	above    int64 // above is the timestamp that the next ballot must exceed.
 }
 
@@ -49,7 +54,7 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant) {
 		tx.obstacle = coord.PathRanges
 	case len(tx.keys) > coord.MaxRoundKeys:
 		tx.obstacle = coord.PathManyKeys
-	case tx.Prepaid > len(tx.keys)*coord.ShortValueBytes:
+	case !coord.FitsRound(tx.Prepaid / max(len(tx.keys), 1)):
 		tx.obstacle = coord.PathLargeValue
 	default:
 		for name := range tx.keys {
@@ -78,12 +83,21 @@ func (g *group) roundObstacle() coord.CommitPath {
 	switch {
 	case len(g.keys) > coord.MaxRoundKeys:
 		return coord.PathManyKeys
-	case g.claims.keys:
-		return coord.PathContention // The replicas would refuse the round for the group's own claims.
-	case g.rounds.begun == maxRounds:
+	case g.claims.keys && !g.queuesForRounds():
+		return coord.PathContention
+	case g.rounds.begun-g.rounds.turns == maxRounds:
 		return coord.PathContention
 	}
 	return coord.PathOneRound
+}
+
+// queuesForRounds reports whether the group claims contested keys in order to have a round, instead of taking locks.
+// It does so if the disks are slow. Locks need four times as many commits, so that a few groups ahead of this one would
+// use up the write timeout.
+func (g *group) queuesForRounds() bool {
+	trips := g.m.store.Trips(g.tenant, g.anyName())
+	slowDisks := trips.Durable > max(trips.Read, g.m.options.WriteTimeout/lockingTrips)
+	return slowDisks && g.rounds.turns < maxTurns
 }
 
 // runRound runs the members' functions, and commits their changes, in one multi-key round. Members that remain in the
@@ -95,11 +109,16 @@ func (g *group) runRound() error {
 		names[i] = k.name
 	}
 
+	options := protocol.RoundOptions{Above: g.rounds.above}
+	if g.claims.keys {
+		options.Priority = g.priority()
+	}
+
 	var d *decision
 	var totals commitTotals
 	phase := "prepare"
 	began := time.Now()
-	result, err := g.m.store.RunRound(g.queue.ctx, g.tenant, names, g.rounds.above,
+	result, err := g.m.store.RunRound(g.queue.ctx, g.tenant, names, options,
 		func(found []coord.State, now time.Time) (map[string]coord.Mutation, bool) {
 			g.took.check = time.Since(began)
 			g.tracePhase(phase, began, nil)
@@ -122,10 +141,11 @@ func (g *group) runRound() error {
 		g.tracePhase(phase, began, nil)
 		g.completeRound(d, totals, result.Change)
 	case d != nil && len(d.changes) == 0:
+		g.leaveClaimsToEnd()
 		g.respond(d) // The promises alone have shown that the values existed together.
 	case result.Obstacle != coord.PathOneRound:
 		g.tracePhase(phase, began, obstacleError(result.Obstacle))
-		g.handleObstacle(d, &result)
+		return g.handleObstacle(d, &result)
 	}
 	return nil
 }
@@ -183,7 +203,7 @@ func (g *group) handleRoundInDoubt(d *decision, err error) error {
 }
 
 // handleObstacle decides how the group goes on after a round that has had no effect. d is nil if no function has run.
-func (g *group) handleObstacle(d *decision, result *protocol.MultiKeyResult) {
+func (g *group) handleObstacle(d *decision, result *protocol.MultiKeyResult) error {
 	if d != nil {
 		for _, o := range d.outcomes {
 			o.member.unmarkCommitting()
@@ -191,18 +211,42 @@ func (g *group) handleObstacle(d *decision, result *protocol.MultiKeyResult) {
 	}
 
 	r := &g.rounds
+	r.above = result.Above
+	busy := g.key(result.BusyKey)
+	shared := busy != nil && !busy.writable
+	if result.Obstacle == coord.PathContention && !shared && g.queuesForRounds() {
+		return g.phase("wait", func() error { return g.awaitTurn(busy) })
+	}
+
 	r.refused++
 	if result.Obstacle != coord.PathContention || r.refused == maxRefusals {
 		r.obstacle = result.Obstacle
-		if k := g.key(result.BusyKey); k != nil && !k.writable {
-			g.queue.noteShared(k.name, sharedTrips*g.trip())
+		if shared {
+			g.queue.noteShared(busy.name, sharedTrips*g.pollInterval())
 		}
-		return
+		return nil
 	}
-	r.above = result.Above
 	if result.Busy {
 		backoff.Sleep(g.ctx, refusalTrips*g.trip())
 	}
+	return nil
+}
+
+// awaitTurn claims the keys after a round was refused for the key busy, which may be nil. The next steps of the group
+// wait for earlier claims, and then run another round.
+func (g *group) awaitTurn(busy *key) error {
+	g.rounds.turns++
+	g.claims.keys = true
+	g.markDelayed()
+	if busy != nil {
+		g.contested.put(busy.name, true)
+	}
+
+	if err := g.pollKeys(); err != nil || g.blocker() != 0 {
+		return err
+	}
+	backoff.Sleep(g.ctx, 2*g.pollInterval()) // The group is next, and the round before it is about to end.
+	return nil
 }
 
 // noteShared makes new members that only read a key take locks for some time, after rounds were refused for that key.

@@ -46,7 +46,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 	// nothing was applied. The margin must not use up a short deadline.
 	available := tx.Deadline.Sub(began)
 	tx.clientDeadline = available < m.options.WriteTimeout
-	tx.margin = min(available/4, commitTrips*m.store.Trip(tx.Tenant, "")+responseTime)
+	tx.margin = min(available/4, commitTrips*m.trip(tx.Tenant, "")+responseTime)
 
 	if tx.Trace != nil {
 		tx.Trace.Begin(wall)

@@ -173,12 +173,12 @@ func (p *poller) run() {
 	// failures counts the rounds in a row that have failed. After too many, a poller without waiters gives up.
 	failures := 0
 	for {
-		trip := m.store.Trip(p.tenant, p.key)
-		longestPause := trip
+		trip := m.trip(p.tenant, p.key)
+		longestPause := m.pollInterval(p.tenant, p.key)
 		if current != nil {
 			// A pause of a fraction of the lock's age saves reads, and lengthens the wait only by that fraction.
 			// The pace stays if the lock is gone, until the next lock is found.
-			longestPause = max(trip, min(time.Since(current.found)/graceTrips, maxPause))
+			longestPause = max(longestPause, min(time.Since(current.found)/graceTrips, maxPause))
 		}
 
 		// While no request waits, polls only serve to remove a dead owner's lock, so they get an extra pause.

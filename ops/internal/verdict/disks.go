@@ -36,7 +36,7 @@ func (j *judgement) judgeSlowDisks() {
 	what := fmt.Sprintf("The %s %s %s too slow.",
 		choose(count, "disk of node", "disks of nodes"), enumerate(slow), choose(count, "is", "are"))
 	means := fmt.Sprintf("A commit takes %s %v. Writes that need %s are slow or fail, as while another node restarts.",
-		choose(count, "about", "up to"), longest.Round(100*time.Millisecond), choose(count, "this node", "these nodes"))
+		choose(count, "about", "up to"), longest.Round(50*time.Millisecond), choose(count, "this node", "these nodes"))
 	j.add(Degraded, what, means, SpeedUpDisk)
 }
 

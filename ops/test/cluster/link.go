@@ -189,7 +189,7 @@ func (l *link) Unavailable() error {
 }
 
 func (l *link) Heartbeat() coord.Heartbeat {
-	if reach, _ := l.route.state(); reach == Up {
+	if reach, _ := l.route.state(); reach == Up || reach == OnlyHeads {
 		if p := l.connect(); p != nil {
 			h := p.store.Heartbeat()
 			l.heartbeat.Store(&h)

@@ -17,6 +17,8 @@ const (
 	Rejected Reach = "rejected" // calls fail at once, and the caller knows that the peer is unavailable
 	Silent   Reach = "silent"   // requests vanish: calls neither succeed nor fail
 	OneWay   Reach = "one-way"  // requests take effect, but responses vanish
+	// OnlyHeads is a node that reports which version of a key it has, and is Silent for all other calls on keys.
+	OnlyHeads Reach = "only heads"
 )
 
 // Route is the network path from a coordinator to a storage node or a store.

@@ -155,10 +155,12 @@ func (n *Node) ResumeDisk() {
 	}
 }
 
-// SlowDisk sets how long each sync of the write-ahead log takes, until the node crashes. The node must be running.
+// SlowDisk sets how long each sync of the write-ahead log takes, until the node crashes.
 func (n *Node) SlowDisk(sync time.Duration) {
-	n.running.Load().disk.delay.Store(int64(sync))
-	n.cluster.Logf("%s needs %v for a sync", n.ID, sync)
+	if p := n.running.Load(); p != nil {
+		p.disk.delay.Store(int64(sync))
+		n.cluster.Logf("%s needs %v for a sync", n.ID, sync)
+	}
 }
 
 // SetFree sets the free disk space, as a share of the node's reserve, until the node crashes.

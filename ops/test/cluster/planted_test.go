@@ -47,6 +47,7 @@ func TestPlantedBugs(t *testing.T) {
 		{"ErasesUnderSnapshot", mutant.ErasesUnderSnapshot, compactWaitsForBackup},
 		{"NoDrain", mutant.NoDrain, migrationWaitsForPromises},
 		{"DrainsFew", mutant.DrainsFew, migrationWaitsForPromises},
+		{"BypassForgetsPromise", mutant.BypassForgetsPromise, readBypassesHolderBesideRound},
 		{"CutsPromised", mutant.CutsPromised, backupWaitsForPromises},
 		{"NoHold", mutant.NoHold, backupKeepsOrder(slowHold)},
 		{"CountsLate", mutant.CountsLate, backupKeepsOrder(lateHold)},
@@ -121,19 +122,32 @@ func TestPlantedBugs(t *testing.T) {
 	}
 }
 
-// TestPlantedBugsUnderRandomFaults shows that the random faults find a bug without being directed at it.
+// TestPlantedBugsUnderRandomFaults shows that the random faults find bugs without being directed at them.
 func TestPlantedBugsUnderRandomFaults(t *testing.T) {
-	mutant.Planted = mutant.ScanTrustsOldReplicas
-	defer func() { mutant.Planted = mutant.None }()
-	const seeds = 100
-	for seed := range uint64(seeds) {
-		run := newRandomRun(seed + 1)
-		withPartitions(run)
-		err := cluster.Try(t, run.Config, randomFaults(run, []cluster.Workload{cluster.Inserts(3)}))
-		if err != nil && strings.Contains(err.Error(), "has missed the key") {
-			t.Logf("found with seed %d", run.Seed)
-			return
-		}
+	for _, tc := range []struct {
+		name     string
+		bug      mutant.Bug
+		adjust   func(*randomRun)
+		workload cluster.Workload
+		symptom  string
+	}{
+		{"ScanTrustsOldReplicas", mutant.ScanTrustsOldReplicas, withPartitions, cluster.Inserts(3), "missed the key"},
+		{"ExpiryIsNoChange", mutant.ExpiryIsNoChange, mostlyTogether, cluster.Seats(), "both paid for"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			mutant.Planted = tc.bug
+			defer func() { mutant.Planted = mutant.None }()
+			const seeds = 100
+			for seed := range uint64(seeds) {
+				run := newRandomRun(seed + 1)
+				tc.adjust(run)
+				err := cluster.Try(t, run.Config, randomFaults(run, []cluster.Workload{tc.workload}))
+				if err != nil && strings.Contains(err.Error(), tc.symptom) {
+					t.Logf("found with seed %d", run.Seed)
+					return
+				}
+			}
+			t.Errorf("not found with %d seeds", seeds)
+		})
 	}
-	t.Errorf("not found with %d seeds", seeds)
 }

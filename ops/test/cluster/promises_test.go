@@ -32,7 +32,17 @@ func abandonRound(c *cluster.Cluster, promised ...string) abandoned {
 
 // accept gives the round's versions to some nodes.
 func (r abandoned) accept(nodes ...string) {
-	version := coord.Version{Head: r.ballot, Value: []byte("new")}
+	r.propose(coord.Version{Head: r.ballot, Value: []byte("new")}, nodes)
+}
+
+// acceptDeletion is accept for a round that deletes the keys instead.
+func (r abandoned) acceptDeletion(nodes ...string) {
+	tombstone := coord.Version{Head: r.ballot}
+	tombstone.Tombstone = true
+	r.propose(tombstone, nodes)
+}
+
+func (r abandoned) propose(version coord.Version, nodes []string) {
 	version.History = new(coord.Head).Changed(r.ballot.Ballot(), 0)
 	r.send(coord.CallAcceptKeys, version, nodes)
 }
@@ -128,6 +138,37 @@ func TestPromises_SweepEndsThoseOfADeadCoordinator(t *testing.T) {
 			round.expectWhole("")
 		}}.run)
 	}
+}
+
+// Of five replicas, one has accepted a round, and another has a later write of x. A read waits in vain for the value of
+// that write, and goes on without it. The round's version is then the highest, and needs no fetch.
+var readBypassesHolderBesideRound = scenario{
+	cluster.Config{Options: withoutHealing, Latency: time.Millisecond, Nodes: 5, ReplicationFactor: 5, Coordinators: 1},
+	func(c *cluster.Cluster) {
+		blockRecoveries(c)
+		var ids []string // A read asks the replicas in this order, and the first for the value.
+		for _, r := range explain(c, "x").Replicas {
+			ids = append(ids, r.Node.ID)
+		}
+		accepter, silent := c.Node(ids[0]), c.Node(ids[1])
+		round := abandonRound(c, ids[0], ids[2], ids[3])
+		round.acceptDeletion(accepter.ID)
+		time.Sleep(time.Millisecond)
+		writeOnlyTo(c, silent, "x", "plain")
+		silent.SetReach(cluster.OnlyHeads)
+
+		_, _ = readKey(c, "x") // The read cannot succeed without a recovery.
+		accepter.Crash()
+		silent.Crash()
+		for _, id := range ids[2:] {
+			c.Node(id).Intercept(c.Node(id).Store())
+		}
+		round.expectWhole("old")
+	},
+}
+
+func TestProtocol_ReadThatBypassesAHolderCopiesNoPartOfARound(t *testing.T) {
+	readBypassesHolderBesideRound.run(t)
 }
 
 func TestPromises_FailedRecoveryIsReported(t *testing.T) {

@@ -36,11 +36,13 @@ func TestRandomFaults(t *testing.T) {
 	}
 	eachRun(t, mostlyTogether, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
 		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants(),
-		cluster.Inserts(1), cluster.LoneTransactions())
+		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
-	workloads := []cluster.Workload{cluster.Transactions(2), cluster.Transfers(2, 4), cluster.LoneTransactions()}
+	workloads := []cluster.Workload{
+		cluster.Transactions(2), cluster.Transfers(2, 4), cluster.LoneTransactions(), cluster.Seats(),
+	}
 	if !*onlyTransactions {
 		workloads = append(workloads, sometimes(cluster.Watch()), cluster.Backups())
 	}
@@ -152,6 +154,7 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 		n := &nemesis{randomRun: run, c: c, rand: rand.New(rand.NewPCG(seed, 2))}
 		n.slips = rand.New(rand.NewPCG(seed, 3))
 		n.aims = rand.New(rand.NewPCG(seed, 7))
+		n.drags = rand.New(rand.NewPCG(seed, 8))
 		if run.wide {
 			n.beginWide()
 		}
@@ -177,6 +180,7 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 				n.cutMigration()
 			}
 			undo := n.startBeside()
+			n.slowDown()
 			for range 1 + n.rand.IntN(3) {
 				n.injectFault()
 				n.dumps = append(n.dumps, c.DumpMetadata())
@@ -220,6 +224,7 @@ type nemesis struct {
 	rand  *rand.Rand
 	slips *rand.Rand     // slips chooses the mistakes of operators.
 	aims  *rand.Rand     // aims chooses the faults that are aimed at multi-key rounds.
+	drags *rand.Rand     // drags chooses the faults of slowDown.
 	dumps []cluster.Dump // of the metadata store, at earlier moments
 	// reverted is the topology that the metadata store had when it last went back.
 	reverted coord.Topology
@@ -262,6 +267,24 @@ func (n *nemesis) injectFault() {
 			}
 		},
 	)()
+}
+
+// slowDown sometimes makes all disks slow for a while, or lets a node fall silent after it has reported a version.
+func (n *nemesis) slowDown() {
+	members := n.c.Members()
+	switch n.drags.IntN(8) {
+	case 0:
+		sync := 50*time.Millisecond + time.Duration(n.drags.Int64N(int64(250*time.Millisecond)))
+		for _, node := range members {
+			node.SlowDisk(sync)
+		}
+		time.Sleep(2 * time.Second)
+		for _, node := range members {
+			node.SlowDisk(0)
+		}
+	case 1, 2:
+		members[n.drags.IntN(len(members))].SetReach(cluster.OnlyHeads)
+	}
 }
 
 // cutMigration cuts a minority of the nodes off for a while, at a random step of the migration that is under way.

@@ -150,9 +150,17 @@ func (c *Cluster) SetLostReleases(percent int) {
 	}
 }
 
-// carryCall runs the exchange for a call, under the faults that are aimed at multi-key rounds.
+// carryCall runs the exchange for a call, under the faults that are aimed at certain kinds of call.
 func (n *network) carryCall(ctx context.Context, l *link, call *coord.Call, exchange func() error) error {
 	if call.Kind == coord.CallReleaseKeys && n.rand.Int64N(100) < n.lostReleases.Load() {
+		return errNoResponse
+	}
+	if reach, changed := l.route.state(); reach == OnlyHeads && call.Kind != coord.CallHead {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		case <-l.ctx.Done():
+		}
 		return errNoResponse
 	}
 	if p := n.stopped.Load().stop(l, call); p != nil {

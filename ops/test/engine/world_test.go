@@ -37,7 +37,7 @@ var (
 	scenariosWithLocks = slices.Concat(
 		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
 	scenariosInOneRound = slices.Concat(
-		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, rivalScenarios())
+		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, expiryScenarios, rivalScenarios())
 )
 
 func TestTxn_ScenariosInOneRound(t *testing.T) {

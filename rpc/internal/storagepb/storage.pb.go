@@ -154,17 +154,18 @@ func (Intent) EnumDescriptor() ([]byte, []int) {
 type Code int32
 
 const (
-	Code_CODE_OK            Code = 0
-	Code_CODE_UNAVAILABLE   Code = 1  // the result is unknown: the operation may have taken effect
-	Code_CODE_REJECTED      Code = 2  // the operation has had no effect and will have none
-	Code_CODE_DISK_FULL     Code = 3  // rejected, because the disk is full
-	Code_CODE_CORRUPT       Code = 4  // the stored data cannot be decoded
-	Code_CODE_LARGE_VALUE   Code = 5  // the value is large: repeat the read on the stream for large values, with accept_large
-	Code_CODE_STALE_RING    Code = 6  // rejected, because the epoch of the operation is below that of the node
-	Code_CODE_NOT_READY     Code = 7  // rejected, because the node stops or has just started; it may be sent again
-	Code_CODE_OUTBID        Code = 8  // rejected, because the ballot or version is below one that the node has promised
-	Code_CODE_SNAPSHOT_LOST Code = 9  // The node lacks the snapshot.
-	Code_CODE_MISSING_KEYS  Code = 10 // rejected, because the recovery names only some keys of a promise
+	Code_CODE_OK              Code = 0
+	Code_CODE_UNAVAILABLE     Code = 1  // the result is unknown: the operation may have taken effect
+	Code_CODE_REJECTED        Code = 2  // the operation has had no effect and will have none
+	Code_CODE_DISK_FULL       Code = 3  // rejected, because the disk is full
+	Code_CODE_CORRUPT         Code = 4  // the stored data cannot be decoded
+	Code_CODE_LARGE_VALUE     Code = 5  // the value is large: repeat the read on the stream for large values, with accept_large
+	Code_CODE_STALE_RING      Code = 6  // rejected, because the epoch of the operation is below that of the node
+	Code_CODE_NOT_READY       Code = 7  // rejected, because the node stops or has just started; it may be sent again
+	Code_CODE_OUTBID          Code = 8  // rejected, because the ballot or version is below one that the node has promised
+	Code_CODE_SNAPSHOT_LOST   Code = 9  // The node lacks the snapshot.
+	Code_CODE_MISSING_KEYS    Code = 10 // rejected, because the recovery names only some keys of a promise
+	Code_CODE_LARGE_FOR_ROUND Code = 11 // rejected, because a key has a value that is too large for a multi-key promise
 )
 
 // Enum value maps for Code.
@@ -181,19 +182,21 @@ var (
 		8:  "CODE_OUTBID",
 		9:  "CODE_SNAPSHOT_LOST",
 		10: "CODE_MISSING_KEYS",
+		11: "CODE_LARGE_FOR_ROUND",
 	}
 	Code_value = map[string]int32{
-		"CODE_OK":            0,
-		"CODE_UNAVAILABLE":   1,
-		"CODE_REJECTED":      2,
-		"CODE_DISK_FULL":     3,
-		"CODE_CORRUPT":       4,
-		"CODE_LARGE_VALUE":   5,
-		"CODE_STALE_RING":    6,
-		"CODE_NOT_READY":     7,
-		"CODE_OUTBID":        8,
-		"CODE_SNAPSHOT_LOST": 9,
-		"CODE_MISSING_KEYS":  10,
+		"CODE_OK":              0,
+		"CODE_UNAVAILABLE":     1,
+		"CODE_REJECTED":        2,
+		"CODE_DISK_FULL":       3,
+		"CODE_CORRUPT":         4,
+		"CODE_LARGE_VALUE":     5,
+		"CODE_STALE_RING":      6,
+		"CODE_NOT_READY":       7,
+		"CODE_OUTBID":          8,
+		"CODE_SNAPSHOT_LOST":   9,
+		"CODE_MISSING_KEYS":    10,
+		"CODE_LARGE_FOR_ROUND": 11,
 	}
 )
 
@@ -286,6 +289,7 @@ type ExchangeResponse struct {
 	Synced        uint64                 `protobuf:"fixed64,6,opt,name=synced,proto3" json:"synced,omitempty"`                          // identifies the newest commit that the node has synced; 0: none
 	Ailing        bool                   `protobuf:"varint,7,opt,name=ailing,proto3" json:"ailing,omitempty"`                           // Describe reports damage or a frozen disk
 	SlowCommit    int64                  `protobuf:"varint,8,opt,name=slow_commit,json=slowCommit,proto3" json:"slow_commit,omitempty"` // nanoseconds that a commit typically takes, while the disk is too slow; otherwise 0
+	CommitTime    int64                  `protobuf:"varint,9,opt,name=commit_time,json=commitTime,proto3" json:"commit_time,omitempty"` // nanoseconds that the next commit is expected to take
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -372,6 +376,13 @@ func (x *ExchangeResponse) GetAiling() bool {
 func (x *ExchangeResponse) GetSlowCommit() int64 {
 	if x != nil {
 		return x.SlowCommit
+	}
+	return 0
+}
+
+func (x *ExchangeResponse) GetCommitTime() int64 {
+	if x != nil {
+		return x.CommitTime
 	}
 	return 0
 }
@@ -5470,7 +5481,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05hello\x18\x01 \x01(\v2#.pairdb.storage.v1.CoordinatorHelloR\x05hello\x12<\n" +
 	"\n" +
 	"operations\x18\x02 \x03(\v2\x1c.pairdb.storage.v1.OperationR\n" +
-	"operations\"\x97\x02\n" +
+	"operations\"\xb8\x02\n" +
 	"\x10ExchangeResponse\x122\n" +
 	"\x05hello\x18\x01 \x01(\v2\x1c.pairdb.storage.v1.NodeHelloR\x05hello\x122\n" +
 	"\areplies\x18\x02 \x03(\v2\x18.pairdb.storage.v1.ReplyR\areplies\x12\x14\n" +
@@ -5480,7 +5491,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06synced\x18\x06 \x01(\x06R\x06synced\x12\x16\n" +
 	"\x06ailing\x18\a \x01(\bR\x06ailing\x12\x1f\n" +
 	"\vslow_commit\x18\b \x01(\x03R\n" +
-	"slowCommit\"\x82\x01\n" +
+	"slowCommit\x12\x1f\n" +
+	"\vcommit_time\x18\t \x01(\x03R\n" +
+	"commitTime\"\x82\x01\n" +
 	"\x10CoordinatorHello\x12\x12\n" +
 	"\x04uuid\x18\x03 \x01(\tR\x04uuid\x12\x16\n" +
 	"\x06synced\x18\x04 \x01(\x06R\x06synced\x12\x18\n" +
@@ -5954,7 +5967,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x12INTENT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTENT_WRITE\x10\x01\x12\x11\n" +
 	"\rINTENT_REPAIR\x10\x02\x12\x12\n" +
-	"\x0eINTENT_PROPOSE\x10\x03*\xe1\x01\n" +
+	"\x0eINTENT_PROPOSE\x10\x03*\xfb\x01\n" +
 	"\x04Code\x12\v\n" +
 	"\aCODE_OK\x10\x00\x12\x14\n" +
 	"\x10CODE_UNAVAILABLE\x10\x01\x12\x11\n" +
@@ -5967,7 +5980,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vCODE_OUTBID\x10\b\x12\x16\n" +
 	"\x12CODE_SNAPSHOT_LOST\x10\t\x12\x15\n" +
 	"\x11CODE_MISSING_KEYS\x10\n" +
-	"2\xa1\x0e\n" +
+	"\x12\x18\n" +
+	"\x14CODE_LARGE_FOR_ROUND\x10\v2\xa1\x0e\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12S\n" +

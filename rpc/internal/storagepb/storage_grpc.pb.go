@@ -58,7 +58,7 @@ const (
 // The protocol has no version of its own. An epoch includes the cluster version, and
 // a node rejects the calls of a version that it does not support.
 type StorageServiceClient interface {
-	// Exchange carries operations on single keys. The first message of each side
+	// Exchange carries operations on keys, and short scans. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of
 	// operations. The node starts them in that order, and sends one reply to each, in any order.
 	Exchange(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse], error)
@@ -359,7 +359,7 @@ func (c *storageServiceClient) CloseSnapshot(ctx context.Context, in *CloseSnaps
 // The protocol has no version of its own. An epoch includes the cluster version, and
 // a node rejects the calls of a version that it does not support.
 type StorageServiceServer interface {
-	// Exchange carries operations on single keys. The first message of each side
+	// Exchange carries operations on keys, and short scans. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of
 	// operations. The node starts them in that order, and sends one reply to each, in any order.
 	Exchange(grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]) error

@@ -107,6 +107,11 @@ func (m *ExchangeResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CommitTime != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CommitTime))
+		i--
+		dAtA[i] = 0x48
+	}
 	if m.SlowCommit != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SlowCommit))
 		i--
@@ -5217,6 +5222,9 @@ func (m *ExchangeResponse) SizeVT() (n int) {
 	if m.SlowCommit != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.SlowCommit))
 	}
+	if m.CommitTime != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.CommitTime))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -7400,6 +7408,25 @@ func (m *ExchangeResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.SlowCommit |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 9:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CommitTime", wireType)
+			}
+			m.CommitTime = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CommitTime |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

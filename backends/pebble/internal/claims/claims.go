@@ -16,7 +16,7 @@ import (
 
 const (
 	maxClaims = 1 << 16
-	maxHold   = time.Second
+	maxHold   = 4 * time.Second // maxHold covers the pause between two renewals even if all disks are slow.
 )
 
 // Table holds the earliest waiting transactions of each key. The zero Table is empty. Table is safe for concurrent use.

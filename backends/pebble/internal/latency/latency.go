@@ -1,4 +1,5 @@
-// Package latency decides whether the commits of a storage node take too long for it to count as a spare replica.
+// Package latency times the commits of a storage node. It predicts the next one, for the timeouts of Paxos, and decides
+// whether they take too long for the node to count as a spare replica.
 //
 // Other replicas hide a slow disk from clients, until one of them restarts. So the node times its own commits, which
 // also separates the disk from the network. The decision rests on samples at fixed intervals, and not on a count of
@@ -12,16 +13,20 @@ import (
 )
 
 const (
-	// A sample is slow from slowCommit on. A write may wait for two commits, and a transaction for several writes.
-	slowCommit = 500 * time.Millisecond
+	// A sample is slow from slowCommit on. A write may wait for two commits, and a transaction for several writes,
+	// which then add up to a large part of the write timeout.
+	slowCommit = 200 * time.Millisecond
 	// stillSlowCommit replaces slowCommit while the disk counts as slow.
-	stillSlowCommit = 400 * time.Millisecond
+	stillSlowCommit = 160 * time.Millisecond
 
 	// A disk becomes slow when slowSamples of the last windowSamples are slow, and stays so until at most fewSamples
 	// are. On an idle node, one commit decides several samples, and a single hiccup must not be enough.
 	windowSamples = 20
 	slowSamples   = 12
 	fewSamples    = 3
+
+	// recentCommits is the number of commits from which the next one is predicted.
+	recentCommits = 8
 )
 
 // Monitor times the commits of a node. Begin and End belong to one goroutine, and Sample to one other. The remaining
@@ -31,6 +36,9 @@ type Monitor struct {
 	began   atomic.Int64 // began is the start of the current commit in nanoseconds since created, or 0 without one.
 	last    atomic.Int64 // last is the duration of the last finished commit.
 	typical atomic.Int64 // typical is the result of Slow.
+
+	recent   [recentCommits]time.Duration // recent has the durations of the latest commits, oldest first.
+	expected atomic.Int64                 // expected is the result of Expected.
 
 	window []time.Duration // window has the latest samples, oldest first. A sample that is not slow is 0.
 }
@@ -43,9 +51,20 @@ func (m *Monitor) Begin() { m.began.Store(max(int64(time.Since(m.created)), 1)) 
 
 // End records the end of the commit.
 func (m *Monitor) End() {
-	m.last.Store(int64(m.current()))
+	took := m.current()
+	m.last.Store(int64(took))
 	m.began.Store(0)
+
+	copy(m.recent[:], m.recent[1:])
+	m.recent[recentCommits-1] = took
+	sorted := m.recent
+	slices.Sort(sorted[:])
+	m.expected.Store(int64(sorted[recentCommits-2]))
 }
+
+// Expected returns how long the next commit may take: as long as the second longest of the recent ones. So a single
+// hiccup changes nothing, and a disk that has become slow shows after two commits.
+func (m *Monitor) Expected() time.Duration { return time.Duration(m.expected.Load()) }
 
 // current returns how long the commit in progress has taken, or 0.
 func (m *Monitor) current() time.Duration {

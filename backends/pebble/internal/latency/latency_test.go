@@ -38,7 +38,8 @@ func TestDecisionIsSteady(t *testing.T) {
 			}
 			return slowCommit - fast
 		}, 0, true},
-		"mediocre":              {hiccups(1, 1, 300*time.Millisecond), 0, false},
+		"out of burst credit":   {hiccups(1, 1, 250*time.Millisecond), 0, true},
+		"mediocre":              {hiccups(1, 1, 100*time.Millisecond), 0, false},
 		"frequent hiccups":      {hiccups(1, 300, time.Second), 0, false},
 		"a long hiccup":         {hiccups(1, 6000, 8*time.Second), 0, false},
 		"two hiccups when idle": {hiccups(2, 6, time.Second), idle, false},
@@ -69,4 +70,30 @@ func TestDecisionIsSteady(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestExpectedFollowsTheDiskButNoHiccup(t *testing.T) {
+	const fast, slow = time.Millisecond, 250 * time.Millisecond
+	virtualtime.Test(t, func(t *testing.T) {
+		m := NewMonitor()
+		for i, step := range []struct {
+			commits    int
+			took, want time.Duration
+		}{
+			{recentCommits, fast, fast},
+			{1, slow, fast},
+			{1, slow, slow},
+			{recentCommits - 1, fast, fast},
+		} {
+			for range step.commits {
+				time.Sleep(time.Millisecond)
+				m.Begin()
+				time.Sleep(step.took)
+				m.End()
+			}
+			if got := m.Expected(); got != step.want {
+				t.Errorf("step %d: got %v, want %v", i, got, step.want)
+			}
+		}
+	})
 }

@@ -31,10 +31,10 @@ func (d *Disk) Freeze(during func()) {
 	during()
 }
 
-// Slow makes each sync that begins while during runs take the given time.
+// Slow makes each sync that begins while during runs take the given time longer.
 func (d *Disk) Slow(delay time.Duration, during func()) {
-	d.delay.Store(int64(delay))
-	defer d.delay.Store(0)
+	d.delay.Add(int64(delay))
+	defer d.delay.Add(-int64(delay))
 	during()
 }
 

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -119,6 +120,30 @@ func slowDisk(s *server, hold func()) {
 		})
 		hold()
 	})
+}
+
+// slowAllDisks makes each sync of every disk take a twentieth of the write timeout, for longer than that timeout.
+// So no quorum can go around a slow disk.
+func slowAllDisks(s *server, hold func()) {
+	if running := s.round.slowDisks.TryLock(); !running {
+		return // The other lane has this fault, and the delays would add up.
+	}
+	defer s.round.slowDisks.Unlock()
+
+	timeout := 5 * time.Second
+	if *faultsShape == "separate" {
+		timeout = time.Second
+	}
+	var all sync.WaitGroup
+	for _, node := range s.round.having(roleStorage) {
+		all.Go(func() {
+			node.Disk.Slow(timeout/20, func() {
+				time.Sleep(timeout)
+				hold()
+			})
+		})
+	}
+	all.Wait()
 }
 
 // freezeDisk lasts until the node reports that its disk is frozen, and then a little longer.

@@ -27,7 +27,7 @@ var (
 	faultsSeed = flag.Uint64("faults.seed", 1,
 		"the seed of the first round of TestFaults; each further round adds one")
 	faultsNames = flag.String("faults", "", `comma-separated faults of TestFaults, or "all" that the machine allows; `+
-		`default: those except "clock", and in short runs "silent", "frozen", "slow-disk" and "log"`)
+		`default: those except "clock", and in short runs "silent", "frozen", "slow-disk", "all-slow" and "log"`)
 	faultsRate = flag.Uint("faults.rate", 1600,
 		"operations per second that the clients of TestFaults make at most; fewer also mean fewer watches")
 	faultsShape = flag.String("faults.shape", "deployed",

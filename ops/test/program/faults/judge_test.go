@@ -44,6 +44,7 @@ type round struct {
 	tenants    []string   // with a key "k", and missed by a standby
 	rebuilding sync.Mutex // held while a storage node has no vote
 	shifted    sync.Mutex // held while the clock of a storage node is wrong
+	slowDisks  sync.Mutex // held while all disks are slow
 
 	golang, python, typescript caller
 	steps                      atomic.Int64 // steps counts the calls of mixed.

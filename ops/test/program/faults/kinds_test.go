@@ -67,6 +67,7 @@ var allFaults = []fault{
 	{name: "old-disk", roles: roleStorage, unseats: true, strike: restoreOldDisk},
 	{name: "frozen", roles: roleStorage, long: true, lacks: interceptDisks, strike: freezeDisk},
 	{name: "slow-disk", roles: roleStorage, long: true, lacks: interceptDisks, strike: slowDisk},
+	{name: "all-slow", roles: roleStorage, serving: true, long: true, lacks: interceptDisks, strike: slowAllDisks},
 	{name: "damage", roles: roleStorage, unseats: true, strike: damageTable},
 	{name: "log", roles: anyProcess, orderly: true, long: true, lacks: reachLogs, strike: stallLog},
 }

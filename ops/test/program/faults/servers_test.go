@@ -209,7 +209,7 @@ func (r *round) startServers() {
 			s.role = roleCombined
 		}
 	}
-	delaysSyncs := uses("frozen") || uses("slow-disk")
+	delaysSyncs := uses("frozen") || uses("slow-disk") || uses("all-slow")
 	for _, m := range c.Nodes {
 		if m.Address == "" {
 			add(m, roleStorage)

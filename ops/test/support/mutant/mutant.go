@@ -182,6 +182,7 @@ const (
 	RecoveryTrustsMajority
 	RecoveryGivesUp
 	ProposesBelowWrite
+	BypassForgetsPromise
 	LockRenames
 	LockTicksClock
 	BatchHidesLock
@@ -201,6 +202,7 @@ const (
 	AbsentIsSame
 	SameRecordAgain
 	NowAfterCheck
+	ExpiryIsNoChange
 	ChecksLate
 	CommitsAnyway
 	AnyoneJoins

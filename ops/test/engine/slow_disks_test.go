@@ -1,0 +1,115 @@
+package engine_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// slowSync is how long a network volume may take for each sync once its burst credit is used up.
+const slowSync = 250 * time.Millisecond
+
+// withSlowDisks runs a script on three machines whose disks are all slow.
+func withSlowDisks(t *testing.T, p path, script func(*cluster.Cluster)) {
+	t.Parallel()
+	cluster.Run(t, p.of(cluster.Config{Seed: 1, Coordinators: 3}), func(c *cluster.Cluster) {
+		for _, n := range c.Nodes() {
+			n.SlowDisk(slowSync)
+		}
+		c.Fill("warm-up", 2, "v")
+		script(c)
+	})
+}
+
+// expectNobodyTakenForDead fails if a request has ended the transaction of a coordinator, although none has died.
+func expectNobodyTakenForDead(c *cluster.Cluster) {
+	for _, co := range c.Coordinators {
+		if s := co.Engine().Counters().Transactions; s.Aborts+s.Recoveries+s.FailedRecoveries > 0 {
+			c.Errorf("%s has aborted %d transactions, and recovered %d", co.ID, s.Aborts, s.Recoveries)
+		}
+	}
+}
+
+func TestTxn_SlowDisksOnlySlowDownOrdersFromOneStock(t *testing.T) {
+	withSlowDisks(t, inOneRound, func(c *cluster.Cluster) {
+		var orders, failed atomic.Int64
+		for buyer := range 6 {
+			c.Client(200*time.Millisecond, func() {
+				id := fmt.Sprint("order/", orders.Add(1))
+				req := cluster.Transfer("stock", id, 1)
+				req.IdempotencyKey = id
+
+				// Like the clients, a buyer tries the next coordinator until its own deadline.
+				ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
+				defer cancel()
+				for next := buyer; ctx.Err() == nil; next++ {
+					e := c.Coordinators[next%len(c.Coordinators)].Engine()
+					if _, err := e.Transactions.Transact(ctx, req); err == nil {
+						return
+					}
+					time.Sleep(moment)
+				}
+				failed.Add(1)
+			})
+		}
+		time.Sleep(20 * time.Second)
+		c.Stop()
+
+		if 10*failed.Load() > orders.Load() {
+			c.Errorf("%d of %d orders have failed", failed.Load(), orders.Load())
+		}
+		if sold, _ := strconv.ParseInt(c.Get("stock"), 10, 64); -sold < orders.Load()-failed.Load() {
+			c.Errorf("the stock is %d after %d orders", sold, orders.Load()-failed.Load())
+		}
+	})
+}
+
+func TestProtocol_SlowDisksFailNoUpdateOfSeparateKeys(t *testing.T) {
+	withSlowDisks(t, inOneRound, func(c *cluster.Cluster) {
+		for i, co := range c.Coordinators {
+			c.Client(moment, func() {
+				if _, err := co.Engine().Transactions.Update(c.Context(), appending(fmt.Sprint(i))); err != nil {
+					c.Errorf("update through %s: %v", co.ID, err)
+				}
+			})
+		}
+		time.Sleep(10 * time.Second)
+		c.Stop()
+	})
+}
+
+// The reader's coordinator never writes, and so knows of the slow disks only from the nodes' reports.
+func TestTxn_SlowDisksMakeNoWriterLookDead(t *testing.T) {
+	t.Parallel()
+	for _, p := range []path{withLocks, inOneRound} {
+		t.Run(string(p), func(t *testing.T) { withSlowDisks(t, p, readBesideTransfers) })
+	}
+}
+
+func readBesideTransfers(c *cluster.Cluster) {
+	reader := c.Coordinators[1].Engine().Transactions
+	c.Client(moment, func() {
+		_, _ = reader.Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "x"})
+	})
+	// These writes keep the disks busy, so that each call also waits for the commit before its own.
+	other := c.Coordinators[2].Engine().KV
+	for i := range 3 {
+		write := coord.WriteRequest{Tenant: cluster.Tenant, Key: strings.Repeat("k", i+1), Value: []byte("v")}
+		c.Client(moment, func() { _, _ = other.Write(c.Context(), write) })
+	}
+
+	for range 3 {
+		_, err := c.Coordinators[0].Engine().Transactions.Transact(c.Context(), transfer())
+		c.Must(err)
+		time.Sleep(10 * slowSync)
+	}
+	c.Stop()
+	expectNobodyTakenForDead(c)
+}
