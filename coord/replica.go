@@ -181,6 +181,7 @@ type NodeReporter interface {
 	// Describe asks the node for the node's identity and disk usage.
 	Describe(context.Context) (NodeDescription, error)
 	// Sizes returns what the node keeps in each of at most MaxSizes keyspaces.
+	// Keys of which the node is not yet or no longer a replica, by its own copy of the topology, do not count.
 	// A value stops counting as live within seconds after expiring by the node's wall clock.
 	// Sizes fails with ErrReplicaUnavailable while a node that has just started is still counting.
 	Sizes(ctx context.Context, keyspaces []string) ([]Usage, error)

@@ -84,8 +84,6 @@ type StoredSizes struct {
 	// Usage has an entry for each tenant, counted once whatever the replication factor.
 	// Live is -1 if the size of that tenant is unknown.
 	Usage []Usage
-	// Above means that Usage may be too high, because a topology change has left keys on former replicas.
-	Above bool
 }
 
 // TenantSpec is what the creator of a tenant chooses.

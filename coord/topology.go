@@ -109,6 +109,13 @@ func (t *Topology) NextRing() (*ring.Ring, error) {
 	return ring.New(nodes)
 }
 
+// CountsByNextRing reports whether a key counts for its tenant's size on the replicas that it has after the migration
+// in progress, instead of the present ones. That is so if all the present ones may be lost, and report nothing.
+func (t *Topology) CountsByNextRing() bool {
+	m := t.Current()
+	return m != nil && m.Kind == MigrationRemove && m.AcceptLoss
+}
+
 func isMember(n *StorageNode) bool { return n.Status != NodeInactive }
 
 // Current returns the migration in progress, or nil.

@@ -38,3 +38,22 @@ func Ranges(r *Ring, rf int, next *Ring, nextRF int) []Range {
 	}
 	return ranges
 }
+
+// SpansOf returns the sorted spans of which the node with an id is one of rf replicas. Adjacent spans are joined.
+func (r *Ring) SpansOf(id string, rf int) (spans []Span) {
+	node := slices.IndexFunc(r.nodes, func(n Node) bool { return n.ID == id })
+	if node < 0 {
+		return nil
+	}
+	for _, part := range Ranges(r, rf, r, rf) {
+		if !slices.Contains(part.Old, uint32(node)) {
+			continue
+		}
+		if last := len(spans) - 1; last >= 0 && spans[last].Last+1 == part.First {
+			spans[last].Last = part.Last
+		} else {
+			spans = append(spans, part.Span)
+		}
+	}
+	return spans
+}

@@ -65,10 +65,23 @@ func (c *catalog) save(w *writer) {
 func putTenant(w *writer, r coord.TenantRecord) { w.PutJSON(append([]byte{layout.Tenant}, r.ID...), r) }
 
 // encodedTopology returns the stored topology, which is empty until the node has joined a cluster.
-func (c *catalog) encodedTopology() []byte {
+func (c *catalog) encodedTopology() []byte { return c.storedTopology().Encoded }
+
+func (c *catalog) storedTopology() storedTopology {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.topology.Encoded
+	return c.topology
+}
+
+// replicationFactor returns the factor of a keyspace's tenant, or 0 if the node has no record of that tenant.
+func (c *catalog) replicationFactor(keyspace string) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, _ := c.find(coord.TenantOfKeyspace(keyspace))
+	if r.ID == "" || r.Deleted || r.Tenant().Keyspace != keyspace {
+		return 0
+	}
+	return r.ReplicationFactor
 }
 
 // find returns a tenant's record, or the zero record, and the index in c.tenants at which the record belongs.

@@ -43,6 +43,8 @@ type Node struct {
 	horizon  *horizon
 	catalog  *catalog
 
+	ownership ownership // ownership caches what follows from the catalog's topology, and is not stored.
+
 	// The records, and those of the derived structures that calls or jobs read (see listDerived).
 	records       *records
 	keyspaces     *keyspaceIndex
@@ -335,12 +337,13 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	}, nil
 }
 
-// Sizes implements coord.Replica. The sizes are exact, except for values that have just expired.
+// Sizes implements coord.Replica. The sizes are exact, except for values that have just expired, and while the node
+// holds keys of other replicas (see hashtree.Tree.SizesWithin).
 func (n *Node) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
 	if err := cmp.Or(ctx.Err(), n.Unavailable()); err != nil {
 		return nil, fmt.Errorf("%w: sizes of keyspaces on node %s: %w", coord.ErrReplicaUnavailable, n.opts.ID, err)
 	}
-	sizes, known := n.tree.Sizes(keyspaces)
+	sizes, known := n.ownedSizes(keyspaces)
 	if !known {
 		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
 	}

@@ -159,7 +159,7 @@ func TestCluster_StoredSizes(t *testing.T) {
 				if err != nil && !errors.Is(err, coord.ErrNoQuorum) {
 					t.Fatal(err)
 				}
-				return err == nil && !got.Above &&
+				return err == nil &&
 					slices.EqualFunc(got.Usage, want, func(u coord.Usage, live int64) bool { return u.Live == live })
 			})
 		}

@@ -56,7 +56,7 @@ func (g *Gate) storedSizes(ctx context.Context, ids []string) (_ coord.StoredSiz
 	}
 
 	// The limiter expects one size for each id, in the same order.
-	sizes := coord.StoredSizes{Usage: slices.Repeat([]coord.Usage{{Live: -1}}, len(ids)), Above: found.Above}
+	sizes := coord.StoredSizes{Usage: slices.Repeat([]coord.Usage{{Live: -1}}, len(ids))}
 	for n, i := range indexInIDs {
 		sizes.Usage[i] = found.Usage[n]
 	}

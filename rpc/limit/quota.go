@@ -3,6 +3,7 @@ package limit
 import (
 	"cmp"
 	"context"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -142,18 +143,13 @@ func parts(u coord.Usage) Need {
 }
 
 // record stores the sizes that the nodes have reported. The argument before is q.admitted from before they were asked.
-func (q *quota) record(u coord.Usage, before Need, above bool) {
+func (q *quota) record(u coord.Usage, before Need) {
 	for r := range before {
 		if before[r] < q.covered[r] {
 			return // The result of a newer size query has already been stored.
 		}
 	}
-	for r, size := range parts(u) {
-		if above && q.known {
-			size = min(size, q.stored[r]+before[r]-q.covered[r])
-		}
-		q.stored[r] = size
-	}
+	q.stored = parts(u)
 	q.covered = before
 	q.known = true
 }
@@ -275,20 +271,24 @@ func (l *Limiter) measureSoon(t *tenant, now int64) {
 func (l *Limiter) measureAll() {
 	ctx, cancel := context.WithTimeout(context.Background(), quotaTimeout)
 	defer cancel()
-	var ids []string
-	var tenants []*tenant
+	withQuota := map[string]*tenant{}
 	l.tenants.Range(func(id, value any) bool {
 		if t := value.(*tenant); t.hasQuota.Load() {
-			ids = append(ids, id.(string))
-			tenants = append(tenants, t)
+			withQuota[id.(string)] = t
 		}
 		return true
 	})
-	for len(ids) > 0 && ctx.Err() == nil {
-		n := min(len(ids), coord.MaxSizes)
-		l.measure(ctx, ids[:n], tenants[:n])
-		ids = ids[n:]
-		tenants = tenants[n:]
+
+	// The ids are sorted, because while keys move, a node visits all tenants between the lowest id and the highest.
+	for ids := range slices.Chunk(slices.Sorted(maps.Keys(withQuota)), coord.MaxSizes) {
+		if ctx.Err() != nil {
+			return
+		}
+		tenants := make([]*tenant, len(ids))
+		for i, id := range ids {
+			tenants[i] = withQuota[id]
+		}
+		l.measure(ctx, ids, tenants)
 	}
 }
 
@@ -307,7 +307,7 @@ func (l *Limiter) measure(ctx context.Context, ids []string, tenants []*tenant) 
 	for i, t := range tenants {
 		if sizes.Usage[i].Live >= 0 {
 			t.mu.Lock()
-			t.quota.record(sizes.Usage[i], before[i], sizes.Above)
+			t.quota.record(sizes.Usage[i], before[i])
 			t.mu.Unlock()
 		}
 	}

@@ -15,7 +15,6 @@ import (
 // stored is a cluster that stores what was written at the last look.
 type stored struct {
 	bytes atomic.Int64
-	above atomic.Bool
 	down  atomic.Bool
 	asked atomic.Int64
 }
@@ -25,7 +24,7 @@ func (s *stored) measure(_ context.Context, tenants []string) (coord.StoredSizes
 	if s.down.Load() {
 		return coord.StoredSizes{}, coord.ErrNoQuorum
 	}
-	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants)), Above: s.above.Load()}
+	sizes := coord.StoredSizes{Usage: make([]coord.Usage, len(tenants))}
 	for i := range sizes.Usage {
 		sizes.Usage[i].Live = s.bytes.Load()
 	}
@@ -86,16 +85,8 @@ func TestQuota(t *testing.T) {
 			t.Error("after deletions, a write is still refused")
 		}
 
-		// While data moves, nodes hold it twice.
-		s.bytes.Store(600)
-		lookup()
-		s.above.Store(true)
+		// What other coordinators have admitted counts too.
 		s.bytes.Store(1200)
-		lookup()
-		if !writes(t, l, 300) {
-			t.Error("a write was refused because data moves")
-		}
-		s.above.Store(false)
 		lookup()
 		if writes(t, l, 1) {
 			t.Error("a write was accepted beyond the quota")

@@ -16,6 +16,7 @@ import (
 // StoredSizes asks the storage nodes how many bytes each of at most coord.MaxSizes tenants stores. A tenant that is one
 // partition needs responses from half of its replicas, and any other tenant from half of all nodes.
 // A tenant without those has a Usage.Live of -1. If that is so for all tenants, the call fails.
+// A key counts once even while it moves, because each node reports only the keys of which it is a replica.
 func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coord.StoredSizes, error) {
 	if err := c.InFlight.Begin(); err != nil {
 		return coord.StoredSizes{}, err
@@ -55,10 +56,8 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 		return coord.StoredSizes{}, failed
 	}
 
-	sizes := coord.StoredSizes{
-		Usage: slices.Repeat([]coord.Usage{{Live: -1}}, len(tenants)),
-		Above: v.Migration != nil || topology.NeedsCleanup(&v.Topology),
-	}
+	sizes := coord.StoredSizes{Usage: slices.Repeat([]coord.Usage{{Live: -1}}, len(tenants))}
+	settled := topology.SettledSince(&v.Topology)
 	reported := map[*Peer]coord.Usage{}
 	for i, s := range spreads {
 		clear(reported)
@@ -75,7 +74,7 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 		var remembered coord.Usage
 		// A few large values or tags spread unevenly, so other nodes say little about a silent one.
 		if everyHolderHasAll := s.factor >= len(s.holders); !everyHolderHasAll {
-			remembered = c.lastSizes.exchange(&tenants[i], s.holders, reported)
+			remembered = c.lastSizes.exchange(&tenants[i], settled, s.holders, reported)
 		}
 		sizes.Usage[i] = s.estimate(responses, remembered)
 	}
@@ -90,15 +89,19 @@ type spread struct {
 }
 
 func (v *View) spreadOf(t *coord.Tenant) spread {
+	placement, members := v.Ring, v.Members
+	if v.Topology.CountsByNextRing() {
+		placement, members = v.future()
+	}
 	span, onePartition := t.Span("")
-	if !onePartition || len(v.Members) == 0 {
-		return spread{factor: t.ReplicationFactor, holders: v.Members}
+	if !onePartition || len(members) == 0 {
+		return spread{factor: t.ReplicationFactor, holders: members}
 	}
 
 	// Within a partition, keys spread evenly over the tokens.
 	s := spread{factor: t.ReplicationFactor, weights: map[*Peer]uint64{}}
-	for _, piece := range v.Ring.Pieces(span) {
-		replicas := v.Natural(piece.First, t.ReplicationFactor)
+	for _, piece := range placement.Pieces(span) {
+		replicas := Pick(members, placement.Replicas(nil, piece.First, t.ReplicationFactor))
 		s.holders = Union(s.holders, replicas)
 		for _, p := range replicas {
 			s.weights[p] += uint64(piece.Last-piece.First) + 1
@@ -169,6 +172,7 @@ type lastSizes struct {
 // nodeSizes has the sizes of one keyspace by node id. It omits the nodes that hold nothing, which may be most.
 type nodeSizes struct {
 	keyspace string
+	settled  time.Time // settled is when the last migration before the measurement ended.
 	measured time.Time
 	sizes    map[string]coord.Usage
 }
@@ -176,7 +180,10 @@ type nodeSizes struct {
 func (s nodeSizes) expired() bool { return time.Since(s.measured) > lastSizesTTL }
 
 // exchange remembers the reported sizes of a tenant, and returns the sum of the last known sizes of the other holders.
-func (l *lastSizes) exchange(t *coord.Tenant, holders []*Peer, reported map[*Peer]coord.Usage) (others coord.Usage) {
+// settled is when the last migration ended.
+func (l *lastSizes) exchange(
+	t *coord.Tenant, settled time.Time, holders []*Peer, reported map[*Peer]coord.Usage,
+) (others coord.Usage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if time.Since(l.swept) > lastSizesTTL {
@@ -184,11 +191,12 @@ func (l *lastSizes) exchange(t *coord.Tenant, holders []*Peer, reported map[*Pee
 		l.swept = time.Now()
 	}
 
+	// A size from before a migration includes keys that other nodes report now.
 	last := l.tenants[t.ID]
-	if last.keyspace != t.Keyspace || last.expired() {
+	if last.keyspace != t.Keyspace || !last.settled.Equal(settled) || last.expired() {
 		last = nodeSizes{}
 	}
-	next := nodeSizes{keyspace: t.Keyspace, measured: time.Now(), sizes: map[string]coord.Usage{}}
+	next := nodeSizes{keyspace: t.Keyspace, settled: settled, measured: time.Now(), sizes: map[string]coord.Usage{}}
 	for _, p := range holders {
 		size, responded := reported[p]
 		if !responded {

@@ -13,7 +13,7 @@ func TestLastSizesExpireUnlessTheTenantIsMeasured(t *testing.T) {
 		var last lastSizes
 		node := new(Peer)
 		measure := func(id string, reported map[*Peer]coord.Usage) int64 {
-			return last.exchange(&coord.Tenant{ID: id, Keyspace: id}, []*Peer{node}, reported).Live
+			return last.exchange(&coord.Tenant{ID: id, Keyspace: id}, time.Time{}, []*Peer{node}, reported).Live
 		}
 		for _, id := range []string{"busy", "idle", "deleted"} {
 			measure(id, map[*Peer]coord.Usage{node: {Live: 7}})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/pairdb/coordinator/coord"
@@ -96,6 +97,8 @@ func (q *Quotas) findFull(
 		}
 	}
 
+	// While keys move, a node visits all tenants between the lowest id of a call and the highest.
+	slices.SortFunc(tenants, func(a, b coord.Tenant) int { return strings.Compare(a.ID, b.ID) })
 	full := map[string]int{}
 	for some := range slices.Chunk(tenants, coord.MaxSizes) {
 		sizes, err := nodes.StoredSizes(ctx, some)

@@ -264,3 +264,29 @@ func TestDivisionOfCrowdedLeavesEnds(t *testing.T) {
 		}
 	}
 }
+
+func TestSizesWithinCountOnlyTheKeysOfTheSpans(t *testing.T) {
+	tree := New(Limits{Bits: 13, GridEntries: 1 << 20, MaxEntries: 1 << 20}) // A pass takes several steps.
+	tree.counts = tree.blank()
+	tree.Empty()
+	add := func(keyspace string, token ring.Token, head coord.Head, size int) {
+		key := &coord.Position{Token: token, Keyspace: keyspace, Key: "k"}
+		tree.Apply([]Change{{Key: key, Before: &coord.Head{}, After: &head, SizeAfter: size}})
+	}
+	for _, keyspace := range []string{"a", "b", "c", "d"} {
+		add(keyspace, 0, coord.Head{Timestamp: 1}, 9)
+		add(keyspace, lastToken, coord.Head{Timestamp: 1}, 999)
+	}
+	add("dead", 0, coord.Head{Timestamp: 1, Tombstone: true}, 0)
+	add("dead", lastToken, coord.Head{Timestamp: 1, Tombstone: true}, 0)
+
+	spans := map[string][]ring.Span{
+		"b": {{Last: 5}}, "c": {{First: 1 << 63, Last: lastToken}}, "dead": {{Last: 1 << 63}},
+	}
+	within := func(keyspace string) []ring.Span { return spans[keyspace] }
+	got, known := tree.SizesWithin([]string{"c", "dead", "b", "d", "none"}, within)
+	want := []coord.Usage{{Live: 1000}, {Tombstones: coord.HeadBytes + 1}, {Live: 10}, {}, {}}
+	if !known || !slices.Equal(got, want) {
+		t.Errorf("got %v, %t; want %v", got, known, want)
+	}
+}
