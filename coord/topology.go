@@ -251,6 +251,20 @@ func (n StorageNode) OnRing() ring.Node {
 // Address returns HOST:PORT.
 func (n StorageNode) Address() string { return net.JoinHostPort(n.Host, strconv.Itoa(n.Port)) }
 
+// EmbeddedHost is the placeholder that a storage node inside a coordinator's process registers as its Host.
+const EmbeddedHost = "embedded"
+
+// CanonicalHost returns the name by which nodes are known to share a host. It resolves no names, but the usual names
+// of the local host all yield "localhost". Other loopback addresses stay apart, because they stand for hosts in trials.
+func (n StorageNode) CanonicalHost() string {
+	switch host := strings.ToLower(strings.TrimSuffix(n.Host, ".")); host {
+	case EmbeddedHost, "127.0.0.1", "::1":
+		return "localhost"
+	default:
+		return host
+	}
+}
+
 // Founding reports whether a new cluster has yet to identify a member's disk, or to name its idempotency store.
 func (t *Topology) Founding() bool {
 	unidentified := func(n StorageNode) bool { return isMember(&n) && n.UUID == "" }

@@ -15,9 +15,6 @@ import (
 // embedded are the storage nodes that run in this process, by id.
 type embedded map[string]coord.Replica
 
-// embeddedHost is the placeholder that an embedded storage node registers as host name.
-const embeddedHost = "embedded"
-
 func embeddedIDs(cfg *config.Config) (ids []string) {
 	for i := range cfg.EmbeddedNodes {
 		ids = append(ids, fmt.Sprintf("storage-%d", i+1))
@@ -76,7 +73,8 @@ func checkWholeCluster(node *pebble.Node, dir string, present map[string]bool) e
 	}
 	t, err := coord.DecodeTopology(held.Topology)
 	absent := func(n coord.StorageNode) bool { return !present[n.ID] }
-	if own := t.Node(held.NodeID); own != nil && own.Host != embeddedHost && slices.ContainsFunc(t.Nodes, absent) {
+	own := t.Node(held.NodeID)
+	if own != nil && own.Host != coord.EmbeddedHost && slices.ContainsFunc(t.Nodes, absent) {
 		return fmt.Errorf("%w: %s has the disk of storage node %s at %s, whose cluster runs elsewhere;"+
 			" give -dev and embedded nodes a directory of their own", coord.ErrWrongCluster, dir, own.ID, own.Address())
 	}

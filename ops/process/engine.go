@@ -118,7 +118,8 @@ func (c *coordinator) connector(k *core) func(coord.StorageNode) (coord.Replica,
 func (c *coordinator) discovery(k *core) engine.Discovery {
 	d := engine.Discovery{Seeds: c.cfg.StorageNodes}
 	for _, id := range embeddedIDs(k.cfg) {
-		d.Embedded = append(d.Embedded, coord.StorageNode{ID: id, Host: embeddedHost, VirtualNodes: c.cfg.VirtualNodes})
+		node := coord.StorageNode{ID: id, Host: coord.EmbeddedHost, VirtualNodes: c.cfg.VirtualNodes}
+		d.Embedded = append(d.Embedded, node)
 	}
 	if k.cfg.Metadata.Postgres == nil || k.cfg.DataDir == "" { // A process with SQLite never starts without the store.
 		return d

@@ -47,9 +47,18 @@ func inSeveralZones(nodes []ring.Node) bool {
 	return slices.ContainsFunc(nodes, func(n ring.Node) bool { return n.Zone != nodes[0].Zone })
 }
 
+// byHost returns a copy of some members of t, with their hosts in place of their zones.
+func byHost(t *coord.Topology, nodes []ring.Node) []ring.Node {
+	nodes = slices.Clone(nodes)
+	for i := range nodes {
+		nodes[i].Zone = t.Node(nodes[i].ID).CanonicalHost()
+	}
+	return nodes
+}
+
 // groupOfJoining returns the group of a new member, whose PlacedZone is set: the fullest group that the node fits, or
-// else a new one. No other node changes its group, so only the new member receives data. In a cluster without groups,
-// the result is empty.
+// else a new one. If the members are on several hosts, the group must also lack the node's host. No other node changes
+// its group, so only the new member receives data. In a cluster without groups, the result is empty.
 func groupOfJoining(t *coord.Topology, joining *coord.StorageNode) string {
 	nodes := t.RingNodes()
 	present := groupsOf(nodes)
@@ -58,10 +67,12 @@ func groupOfJoining(t *coord.Topology, joining *coord.StorageNode) string {
 	}
 
 	best := present.unusedName()
-	apart := inSeveralZones(nodes)
+	zonesApart := inSeveralZones(nodes)
+	hostsApart := inSeveralZones(byHost(t, nodes))
+	onHost := ring.Node{Zone: joining.CanonicalHost()}
 	for name, group := range present {
 		fuller := cmp.Or(cmp.Compare(len(group), len(present[best])), cmp.Compare(best, name)) > 0
-		if fuller && fits(group, joining.OnRing(), apart) {
+		if fuller && fits(group, joining.OnRing(), zonesApart) && fits(byHost(t, group), onHost, hostsApart) {
 			best = name
 		}
 	}
@@ -100,6 +111,9 @@ func regrouped(t *coord.Topology) map[string]string {
 	nodes := t.RingNodes()
 	for i := range nodes {
 		nodes[i].Zone = t.Node(nodes[i].ID).Zone
+	}
+	if !inSeveralZones(nodes) {
+		nodes = byHost(t, nodes) // Otherwise this would join the groups that groupOfJoining has kept apart.
 	}
 	r := newRegrouping(nodes)
 

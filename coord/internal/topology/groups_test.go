@@ -120,6 +120,37 @@ func TestRegroupingKeepsTheFullestGroups(t *testing.T) {
 	}
 }
 
+// joinedOn returns a cluster whose nodes a, b, c, ... have joined in that order, each on the host that a letter names.
+func joinedOn(t *testing.T, hosts string) coord.Topology {
+	cluster := clusterOf("")
+	for i, host := range hosts {
+		m := addition(string(rune('a' + i)))
+		m.Joining.Host = string(host)
+		m.Joining.Port = 1 + i
+		cluster = migrated(t, cluster, m)
+	}
+	return cluster
+}
+
+func TestGroupsKeepTheNodesOfAHostApart(t *testing.T) {
+	for _, c := range []struct{ hosts, joined, regrouped string }{
+		{"xxxxxx", "1:a,b,c 2:d,e,f", "1:a,b,c 2:d,e,f"},
+		{"xyzxyz", "1:a,b,c 2:d,e,f", "1:a,b,c 2:d,e,f"},
+		{"xyzxxyyzz", "1:a,b,c 2:d,f,h 3:e,g,i", "1:a,b,c 2:d,f,h 3:e,g,i"},
+		{"xyxy", "1:a,b 2:c,d", "1:a,b 2:c,d"},
+		{"xxxyyyzzz", "1:a,b,c 2:d,g 3:e,h 4:f,i", "2:b,d,g 3:c,e,h 4:a,f,i"},
+	} {
+		cluster := joinedOn(t, c.hosts)
+		if got := groupsText(cluster); got != c.joined {
+			t.Errorf("nodes on the hosts %s form %q, want %q", c.hosts, got, c.joined)
+		}
+		cluster = migrated(t, cluster, coord.Migration{Kind: coord.MigrationZones})
+		if got := groupsText(cluster); got != c.regrouped || RegroupingHelps(&cluster) {
+			t.Errorf("nodes on the hosts %s are regrouped to %q, want %q for good", c.hosts, got, c.regrouped)
+		}
+	}
+}
+
 // Otherwise the status would advise a regrouping for ever, or after each new machine.
 func TestRegroupingHelpsOnlyOnceAndNotAfterJoins(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))

@@ -32,7 +32,8 @@ type Observer struct {
 
 	Overdue   func() map[string][]string // Overdue returns Facts.Overdue, and may be nil.
 	Outsiders Outsiders
-	zoneRisks zoneRisks
+	zoneRisks riskFinder
+	hostRisks riskFinder
 
 	mu     sync.Mutex
 	totals []total // totals holds the failure counts seen within failureWindow, oldest first, at most one per second.
@@ -71,7 +72,8 @@ func (o *Observer) Facts(engine Engine, nodes []coord.NodeState) Facts {
 		}
 		f.Outages = engine.Outages(f.Status.Nodes)
 		f.Postponed = engine.Postponed()
-		f.ZoneRisks = o.zoneRisks.find(f.Status.Nodes, f.Factors)
+		f.ZoneRisks = o.zoneRisks.zones(f.Status.Nodes, f.Factors)
+		f.HostRisks = o.hostRisks.hosts(f.Status.Nodes, f.Factors)
 		f.Outsiders = o.Outsiders.list(f.Status.Nodes)
 	}
 	return f

@@ -22,7 +22,7 @@ func expectVerdict(t *testing.T, f Facts, severity Severity, parts ...string) {
 }
 
 func TestZonesThatMustNotFail(t *testing.T) {
-	var risks zoneRisks // The cases share it, so an outdated result would show.
+	var risks riskFinder // The cases share it, so an outdated result would show.
 	for _, c := range []struct {
 		zones, placed string // Each node has a letter, or "-" for no zone.
 		factor        int
@@ -46,7 +46,34 @@ func TestZonesThatMustNotFail(t *testing.T) {
 			f.Status.Nodes[i].Zone = strings.Trim(c.zones[i:i+1], "-")
 			f.Status.Nodes[i].PlacedZone = strings.Trim(c.placed[i:i+1], "-")
 		}
-		f.ZoneRisks = risks.find(f.Status.Nodes, f.Factors)
+		f.ZoneRisks = risks.zones(f.Status.Nodes, f.Factors)
+		expectVerdict(t, f, c.severity, c.says)
+	}
+}
+
+func TestHostsThatMustNotFail(t *testing.T) {
+	var risks riskFinder // The cases share it, so an outdated result would show.
+	for _, c := range []struct {
+		hosts    string // Each three nodes in a row are a group.
+		severity Severity
+		says     string
+	}{
+		{"a a a", OK, "All is well"},
+		{"a b c a b c", OK, "All is well"},
+		{"embedded embedded embedded 127.0.0.1 localhost ::1", OK, "All is well"},
+		{"a A. b", Degraded, "Host a holds a majority"},
+		{"a b c d d e", Degraded, "If d fails, tenants with 3 replicas cannot use about"},
+		{"a a a b b b c c c", Degraded, "Each of the hosts a, b, c holds a majority"},
+		{"127.0.0.2 127.0.0.2 127.0.0.3", Degraded, "node zones -apply"},
+		{"a b c a", Degraded, "Host a"}, // The last node borrows replicas from the group.
+	} {
+		hosts := strings.Fields(c.hosts)
+		f := cluster(len(hosts), nil)
+		for i, host := range hosts {
+			f.Status.Nodes[i].Host = host
+			f.Status.Nodes[i].Group = fmt.Sprint("group-", 1+i/3)
+		}
+		f.HostRisks = risks.hosts(f.Status.Nodes, f.Factors)
 		expectVerdict(t, f, c.severity, c.says)
 	}
 }

@@ -34,6 +34,7 @@ const (
 	AddOrStop
 	AddZone
 	ApplyZones
+	SeparateHosts
 	Regroup
 	CheckDirectory
 	AcceptOlder
@@ -96,6 +97,10 @@ func (r Remedy) Template() string {
 			"Start a node in a further zone, and add it: `coordinator node add -zone ZONE ID HOST:PORT`",
 		ApplyZones: "Once every node has its zone, spread the replicas: `coordinator node zones -apply` " +
 			"That can also regroup the nodes, so first see what it would copy: `coordinator node zones -plan`",
+		SeparateHosts: "Use as many hosts as a tenant has replicas, and at least three. Give all nodes of a host " +
+			"the same zone, such as the name of the host or its rack: `coordinator node add -zone ZONE ID HOST:PORT` " +
+			"Then see what would be copied: `coordinator node zones -plan` " +
+			"To spread the replicas: `coordinator node zones -apply`",
 		Regroup: "See what it would copy, and whether the disks have room: `coordinator node zones -plan` " +
 			"To regroup: `coordinator node zones -apply`",
 		CheckDirectory: "Check its address and its data directory: %s",

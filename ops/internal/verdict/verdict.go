@@ -2,7 +2,7 @@
 // the command "status", the health page and the metric coordinator_verdict all show the result of Judge.
 //
 // "All is well" means that tenants with three replicas survive the restart of any one process.
-// In a cluster with several zones, they also survive the loss of any one zone.
+// In a cluster with several hosts or zones, they also survive the loss of any one host or zone.
 package verdict
 
 import (
@@ -62,7 +62,8 @@ type Facts struct {
 	Files        Files
 	Probes       []Probe
 	FullQuotas   FullQuotas
-	ZoneRisks    []ZoneRisk
+	ZoneRisks    []Risk
+	HostRisks    []Risk
 	Outsiders    []Outsider
 	Overdue      map[string][]string    // Overdue has, by coordinator, the nodes that have waited for it in vain.
 	Postponed    []coord.MigrationState // Postponed are the pending migrations that wait for space or transactions.
@@ -133,6 +134,7 @@ func Judge(f Facts) Verdict {
 		j.judgeOutsiders()
 		j.judgeOverdue()
 		j.judgeZones()
+		j.judgeHosts()
 		j.judgeLosses()
 		j.judgeClocks()
 		j.judgeQuotas()

@@ -102,7 +102,7 @@ type Cluster struct {
 	metadataPath  string
 	emptyMetadata Dump
 
-	hosts  sync.Map // hosts has every *Node by its host, including those of spare machines.
+	hosts  sync.Map // hosts has every *Node by its host, also of spare machines, and by its address if it shares one.
 	extras []func() // extras close the processes of Boot and the stores of NewStore.
 
 	mu       sync.Mutex

@@ -101,8 +101,7 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 		Hints:       hintsLink{metadata, store},
 		Idempotency: idempotencyLink{storeLink{p, co.Idempotency, coord.ErrIdempotencyUnavailable}, c.idempotency},
 		Connect: func(target coord.StorageNode) (coord.Replica, error) {
-			host, _ := c.hosts.Load(target.Host)
-			n, known := host.(*Node)
+			n, known := c.nodeAt(target)
 			if !known {
 				return nil, fmt.Errorf("unknown host %q", target.Host)
 			}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -32,7 +33,12 @@ func (c *Cluster) Refresh() {
 
 // Registration returns the node as an operator would register it.
 func (n *Node) Registration() coord.StorageNode {
-	return coord.StorageNode{ID: n.ID, Host: n.host, Port: 1, VirtualNodes: n.VirtualNodes, Zone: n.Zone}
+	r := coord.StorageNode{ID: n.ID, Host: n.host, Port: 1, VirtualNodes: n.VirtualNodes, Zone: n.Zone}
+	if n.beside != nil {
+		r.Host = n.beside.host
+		r.Port = 1 + slices.Index(n.cluster.Nodes(), n)
+	}
+	return r
 }
 
 // Add starts to add a node, or to rebuild a member that has lost its disk.

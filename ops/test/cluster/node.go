@@ -24,6 +24,7 @@ type Node struct {
 
 	cluster *Cluster
 	host    string // host is the id, except on a spare machine.
+	beside  *Node  // beside is the node whose host this node shares, or nil.
 	clock   clock
 	files   *vfs.MemFS
 	logs    openLogs
@@ -60,6 +61,24 @@ func (c *Cluster) NewNode() *Node {
 	c.mu.Unlock()
 	n.Start()
 	return n
+}
+
+// NewNodeBeside is like NewNode, but the node has an address on the host of another. Each still fails on its own.
+func (c *Cluster) NewNodeBeside(other *Node) *Node {
+	n := c.NewNode()
+	n.beside = other
+	c.hosts.Store(n.Registration().Address(), n)
+	return n
+}
+
+// nodeAt returns the node that listens at an address, if any.
+func (c *Cluster) nodeAt(target coord.StorageNode) (n *Node, known bool) {
+	found, known := c.hosts.Load(target.Address())
+	if !known {
+		found, _ = c.hosts.Load(target.Host)
+	}
+	n, known = found.(*Node)
+	return n, known
 }
 
 // inTurn returns element i of the endless repetition of some values, or zero if there are none.

@@ -80,6 +80,19 @@ var clusterStories = []story[*site]{
 		s.reads(degraded, "Zone a holds a majority")
 		s.obeys("node zones")
 	}},
+	{verdict.SeparateHosts, "one of three hosts has two nodes", func(s *site) {
+		s.Await(s.Add(s.NewNodeBeside(s.n1)))
+		s.reads(degraded, "Host n1 holds a majority")
+		s.separateHosts()
+	}},
+	{verdict.SeparateHosts, "two hosts get a third", func(s *site) {
+		s.Await(s.Add(s.NewNodeBeside(s.n1)))
+		s.Await(s.Remove(s.n3, coord.Removal{}))
+		s.n3.Crash()
+		s.reads(degraded, "Host n1 holds a majority")
+		s.Await(s.Add(s.NewNode()))
+		s.separateHosts()
+	}},
 	{verdict.Regroup, "a node that was replaced under a new id has left two small groups", func(s *site) {
 		s.Await(s.Add(s.NewNode()))
 		s.Await(s.Remove(s.n1, coord.Removal{}))

@@ -170,3 +170,21 @@ func (s *site) setZones(zones ...string) {
 		s.runs("node", "add", "-zone", zones[i], n.ID, n.ID+":1")
 	}
 }
+
+// separateHosts follows the advice to make each host a zone, and expects that the keys then survive the loss of n1.
+func (s *site) separateHosts() {
+	for _, n := range s.Topology().Nodes {
+		s.obeys("node add", "ZONE ID HOST:PORT", n.Host+" "+n.ID+" "+n.Address())
+	}
+	s.obeys("node zones -plan")
+	s.obeys("node zones -apply")
+	s.finishes()
+
+	for _, n := range s.Members() {
+		if n.Registration().Host == s.n1.ID {
+			n.Crash()
+			defer n.Start()
+		}
+	}
+	s.expectValues(coord.Quorum)
+}
