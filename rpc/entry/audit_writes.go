@@ -113,6 +113,7 @@ type transactionLog struct {
 	operation *Operation
 	enabled   bool     // enabled is set if the engine reports the changed keys.
 	changed   []string // changed has the keys that the latest run of the function has changed, if enabled is set.
+	number    uint64   // number is writelog.Line.Transaction, if enabled is set.
 }
 
 // begin returns coord.TransactionRequest.Applied for an admitted transaction, or nil if its changes are not logged.
@@ -125,7 +126,9 @@ func (l *transactionLog) begin() func(string, coord.ChangeID) {
 
 	// The function outlives the operation, which may serve another request by then.
 	log := o.gate.opts.Writes
+	l.number = log.NewTransaction()
 	common := newLine(o.request(), Transact, clip(o.Tenant, coord.MaxTenantBytes))
+	common.Transaction = l.number
 	return func(key string, version coord.ChangeID) {
 		line := common
 		line.Key = key
@@ -149,6 +152,11 @@ func (l *transactionLog) noteRun(changes map[string]coord.Mutation) {
 
 // logTransaction logs a transaction that has failed, or has changed nothing. See transactionLog.begin for the others.
 func (g *Gate) logTransaction(t *Transaction, line *writelog.Line, err error) {
+	line.Transaction = t.log.number
+	if !t.log.enabled { // The transaction was not admitted, or the log was turned on while it ran.
+		line.Transaction = g.opts.Writes.NewTransaction()
+	}
+
 	line.Duplicate = t.Result.Duplicate
 	if err == nil {
 		noEffect := !t.Result.Committed || (t.log.enabled && len(t.log.changed) == 0)

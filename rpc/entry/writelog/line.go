@@ -29,10 +29,12 @@ type Line struct {
 	Version   coord.ChangeID // Version is zero unless the request is known to have written it.
 	Outcome   string         // Outcome is OK, Unchanged, in_doubt, or the reason of a refusal.
 	Duplicate bool           // Duplicate marks a retry that has got the result of an earlier request.
+	// Transaction is the same result of Log.NewTransaction in all lines of a transaction, and 0 in other lines.
+	Transaction uint64
 }
 
 // appendJSON appends the line up to its number. It avoids reflection, because it runs for every write.
-func (l *Line) appendJSON(b []byte, now time.Time) []byte {
+func (l *Line) appendJSON(b []byte, run string, now time.Time) []byte {
 	b = append(b, `{"time":"`...)
 	b = now.UTC().AppendFormat(b, time.RFC3339Nano)
 	b = append(b, '"')
@@ -49,6 +51,14 @@ func (l *Line) appendJSON(b []byte, now time.Time) []byte {
 		b = appendKey(b, l.Key)
 		b = append(b, `,"version":"`...)
 		b = l.Version.Append(b)
+		b = append(b, '"')
+	}
+
+	if l.Transaction != 0 {
+		b = append(b, `,"transaction":"`...)
+		b = append(b, run...) // Other processes use the same numbers.
+		b = append(b, '-')
+		b = strconv.AppendUint(b, l.Transaction, 10)
 		b = append(b, '"')
 	}
 

@@ -40,6 +40,8 @@ type Log struct {
 	runID   string
 	dropped atomic.Uint64
 
+	transactions atomic.Uint64 // transactions is the last result of NewTransaction.
+
 	wake    chan struct{}
 	closing chan struct{}
 	closed  chan error // closed receives the result of the last flush.
@@ -72,7 +74,7 @@ func New(output func(lines []byte) error, now func() time.Time) *Log {
 // Add queues a line with the current time, or drops it if the queue is full. Add never waits for the output.
 func (l *Log) Add(line *Line) {
 	now := l.now()
-	text := line.appendJSON(make([]byte, 0, 512), now)
+	text := line.appendJSON(make([]byte, 0, 512), l.runID, now)
 	room := maxQueueBytes
 	if line.Outcome != OK {
 		room /= 2 // No rate limit applies to refusals, so they could otherwise crowd out all writes.
@@ -98,6 +100,9 @@ func (l *Log) Add(line *Line) {
 	l.queue = append(l.queue, text...)
 	l.queued++
 }
+
+// NewTransaction returns a value for Line.Transaction that it has not returned before.
+func (l *Log) NewTransaction() uint64 { return l.transactions.Add(1) }
 
 // Dropped returns how many lines were dropped since the start.
 func (l *Log) Dropped() uint64 { return l.dropped.Load() }

@@ -26,7 +26,7 @@ import (
 // writeLine is a line of the log of writes.
 type writeLine struct {
 	undo.KeyName
-	Subject, Peer, Operation, Tenant, Version, Outcome string
+	Subject, Peer, Operation, Tenant, Version, Outcome, Transaction string
 }
 
 func writeLines(log string) (lines []writeLine) {
@@ -93,11 +93,16 @@ func writeOverHTTP(c *harness.Cluster, token string) []string {
 	}
 	send(token, "PUT", "shop/keys/http", secretValue)
 	send(token, "POST", "shop/batch/calls", `{"calls":[{"op":"put","key":"shared","value":"`+secretValue+`"}]}`)
+	send(token, "POST", "shop/transactions",
+		`{"then":[{"kind":"write","key":"http/1","text":"v"},{"kind":"write","key":"http/2","text":"v"}]}`)
 	send("invalid", "PUT", "shop/keys/stranger", secretValue)
 	neighbour := tokenFor(c, "app", "default")
 	send(neighbour, "PUT", "default/keys/unaudited", secretValue)
 	send(neighbour, "PUT", "shop/keys/foreign", secretValue)
-	return []string{"WriteKeyValue http ok", "WriteKeyValue shared ok", "WriteKeyValue foreign FORBIDDEN"}
+	return []string{
+		"WriteKeyValue http ok", "WriteKeyValue shared ok", "Transact http/1 ok", "Transact http/2 ok",
+		"WriteKeyValue foreign FORBIDDEN",
+	}
 }
 
 func writeOverRedis(t *testing.T, r *driver.Conn) []string {
@@ -105,6 +110,7 @@ func writeOverRedis(t *testing.T, r *driver.Conn) []string {
 		{"SET", "\xff", secretValue}, {"HSET", "hash", "field", secretValue}, {"SETNX", "kept", secretValue},
 		{"MULTI"}, {"SET", "multi/1", secretValue}, {"GET", "kept"}, {"INCR", "multi/2"}, {"EXEC"},
 		{"EVAL", `redis.call("SET", "computed", ARGV[1]); return redis.call("INCR", KEYS[1])`, 1, "lua", secretValue},
+		{"MSETNX", "mset/1", secretValue, "mset/2", secretValue},
 		{"SELECT", 3}, {"SET", "flushed", secretValue}, {"FLUSHDB"},
 	} {
 		must.Succeed(t, r.Do(t.Context(), command...).Err())
@@ -112,9 +118,24 @@ func writeOverRedis(t *testing.T, r *driver.Conn) []string {
 	return []string{
 		`WriteKeyValue "/w==" (base64) ok`, "WriteKeyValue hash ok", "WriteKeyValue kept unchanged",
 		"Transact multi/1 ok", "Transact multi/2 ok", "Transact computed ok", "Transact lua ok",
+		"Transact mset/1 ok", "Transact mset/2 ok",
 		"WriteKeyValue computed unchanged", // A script first runs as an update of its first key.
 		"WriteKeyValue flushed (database 3) ok", "DeleteKeyValue flushed (database 3) ok",
 	}
+}
+
+// keysByTransaction lists the keys of each transaction that the lines name.
+func keysByTransaction(lines []writeLine) string {
+	keys := map[string][]string{}
+	for _, l := range lines {
+		if l.Transaction != "" {
+			keys[l.Transaction] = append(keys[l.Transaction], l.Key)
+		}
+	}
+	for _, ofOne := range keys {
+		slices.Sort(ofOne)
+	}
+	return fmt.Sprint(slices.SortedFunc(maps.Values(keys), slices.Compare))
 }
 
 // The lines go to a log in text format here. An undo that reads this whole log shows that their versions are right.
@@ -156,6 +177,10 @@ func TestAuditHasTheWritesOfAllProtocols(t *testing.T) {
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
 		t.Errorf("the lines are\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+	const transactions = "[[computed lua] [http/1 http/2] [mset/1 mset/2] [multi/1 multi/2] [range/1 range/2] [unary]]"
+	if got := keysByTransaction(writeLines(log)); got != transactions {
+		t.Errorf("the transactions are %s, want %s", got, transactions)
 	}
 	if strings.Contains(log, secretValue) {
 		t.Error("the log has a value")
