@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -338,6 +339,14 @@ func badRequests() []badRequest {
 		"no head":     func(m *coordinatorpb.UndoChangesRequest) { m.Changes[0].FromValue = []byte("v") },
 		"bad head":    func(m *coordinatorpb.UndoChangesRequest) { m.Changes[0].ToHead = []byte("?") },
 		"no checksum": func(m *coordinatorpb.UndoChangesRequest) { m.Changes[0].ToUndecided = true },
+		"contents without a plan": func(m *coordinatorpb.UndoChangesRequest) {
+			m.WithContents = true
+		},
+		"too many contents": func(m *coordinatorpb.UndoChangesRequest) {
+			m.Plan = true
+			m.WithContents = true
+			m.Changes = slices.Repeat(m.Changes, 33)
+		},
 		"too many changes": func(m *coordinatorpb.UndoChangesRequest) {
 			for range entry.MaxBatchItems {
 				m.Changes = append(m.Changes, m.Changes[0])

@@ -15,11 +15,15 @@ import (
 	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/panics"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
 // undosAtOnce is how many keys of one request are decided at the same time.
 const undosAtOnce = 32
+
+// maxContentBytes limits the contents in one response, unless the first alone is larger.
+const maxContentBytes = 1 << 20
 
 // UndoChanges gives keys their content from an earlier backup, if they are still as in a later one. As in an import,
 // no limit for clients applies. After an error, some keys may have been written.
@@ -48,7 +52,38 @@ func (s *Service) UndoChanges(ctx context.Context, req *pb.UndoChangesRequest) (
 			return err
 		})
 	}
-	return &pb.UndoChangesResponse{Outcomes: outcomes}, group.Wait()
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+
+	response := &pb.UndoChangesResponse{Outcomes: outcomes}
+	if req.WithContents {
+		response.Contents = firstContents(undos)
+	}
+	return response, nil
+}
+
+// firstContents returns the contents of the first keys, as far as they fit into a response.
+func firstContents(undos []*undo) (contents []*pb.UndoContent) {
+	size := 0
+	for _, u := range undos {
+		size += u.content.SizeVT()
+		if size > maxContentBytes && len(contents) > 0 {
+			break
+		}
+		contents = append(contents, u.content)
+	}
+	return contents
+}
+
+func contentOf(found *coord.State) *pb.UndoContent {
+	if !found.Exists {
+		return new(pb.UndoContent)
+	}
+	return &pb.UndoContent{
+		Exists: true, Value: found.Value, Type: found.Type.String(),
+		ExpiresAtMs: entry.Milliseconds(found.Expires), Version: found.Change.String(),
+	}
 }
 
 // fence keeps a request in one keyspace, in addition to the guard of its caller.
@@ -65,7 +100,11 @@ func (e *Engine) planUndo(ctx context.Context, tenant string, u *undo) (outcome 
 	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
 		return nil, err
 	}
-	_, outcome = u.decide(found.State(err == nil), found.Now)
+	state := found.State(err == nil)
+	if u.withContent {
+		u.content = contentOf(&state)
+	}
+	_, outcome = u.decide(state, found.Now)
 	return outcome, nil
 }
 
@@ -86,6 +125,9 @@ func (e *Engine) applyUndo(ctx context.Context, tenant string, u *undo) (outcome
 type undo struct {
 	*pb.UndoChange
 	from, to coord.Head
+
+	withContent bool
+	content     *pb.UndoContent // content is what the plan has found, if withContent is set.
 }
 
 func decodeUndos(req *pb.UndoChangesRequest) ([]*undo, error) {
@@ -95,9 +137,14 @@ func decodeUndos(req *pb.UndoChangesRequest) ([]*undo, error) {
 	if req.Keyspace == "" {
 		return nil, check.Invalid("keyspace is empty, want that of GetTenant")
 	}
+	// Only a plan waits for its entry in the audit log. And all values stay in memory until the request ends.
+	if req.WithContents && (!req.Plan || len(req.Changes) > undosAtOnce) {
+		return nil, check.Invalid("with_contents needs plan, and at most %d changes", undosAtOnce)
+	}
+
 	undos := make([]*undo, len(req.Changes))
 	for i, change := range req.Changes {
-		undos[i] = &undo{UndoChange: change}
+		undos[i] = &undo{UndoChange: change, withContent: req.WithContents}
 		if err := undos[i].decode(); err != nil {
 			return nil, check.Invalid("changes[%d]: %w", i, err)
 		}
