@@ -47,11 +47,13 @@ reverts good writes, unless -prefix or -keys excludes their keys.
 
 A key that was written again after the second backup is a conflict too. With any
 conflict, the exit code is 1, and only -skip-conflicts writes the tenant's other
-keys. An undo is not atomic. If it was interrupted, run the command again.
+keys. With -subject, those whose transaction has a conflict are marked. An undo
+is not atomic. If it was interrupted, run the command again.
 
-With -json, each key gets a line, which -keys accepts. Of single files, name
-both backups, all that they build on, and those in between. Needs the admin role
-if tokens are required.`,
+With -json, each key gets a line, which -keys accepts. That of a conflict has
+the current value and the last good one. Of single files, name both backups, all
+that they build on, and those in between. Needs the admin role if tokens are
+required.`,
 		Flags: g.conn.flags("tenant",
 			&cli.StringFlag{
 				Name: "tenant", Local: true, Destination: &g.opts.Tenant,
@@ -154,6 +156,7 @@ func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.C
 		if !g.out.json {
 			text.WriteString(formatUndoKeys(t))
 		}
+		text.WriteString(g.formatTornCounts(t))
 	}
 	text.WriteString(paragraphs(g.warnings(r)...))
 	if g.out.json {

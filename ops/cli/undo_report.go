@@ -76,10 +76,61 @@ func formatUndoKeys(t *undo.Result) (text string) {
 	for _, c := range t.Conflicts {
 		text += fmt.Sprintf("  %s: %s\n", c.Label(), c.Reason)
 	}
-	if more := t.Counts[undo.ActionConflict] - int64(len(t.Conflicts)); more > 0 {
-		text += fmt.Sprintf("  and %d more (-json lists all keys)\n", more)
+	text += formatOmitted(t.Counts[undo.ActionConflict], t.Conflicts)
+
+	if t.Torn.Count > 0 {
+		text += "\nThese keys were in a transaction with a conflict, and may not agree with it:\n"
 	}
-	return text
+	for _, key := range t.Torn.First {
+		text += fmt.Sprintf("  %s: written together with %s\n", key.Label(), formatTransactionConflicts(&key.Marks))
+	}
+	text += formatOmitted(t.Torn.Count, t.Torn.First)
+
+	if t.Rewritten.Count > 0 {
+		text += "\nThese keys have the earlier content after another write, perhaps by chance:\n"
+	}
+	for _, key := range t.Rewritten.First {
+		text += fmt.Sprintf("  %s: written by %s\n", key.Label(), key.LaterWriter)
+	}
+	return text + formatOmitted(t.Rewritten.Count, t.Rewritten.First)
+}
+
+// formatOmitted ends a list that has only the first of count keys.
+func formatOmitted(count int64, listed []undo.Decision) string {
+	more := count - int64(len(listed))
+	if more == 0 {
+		return ""
+	}
+	return fmt.Sprintf("  and %d more (-json lists all keys)\n", more)
+}
+
+func formatTransactionConflicts(m *undo.Marks) string {
+	var labels []string
+	for _, name := range m.TransactionConflicts {
+		labels = append(labels, name.Label())
+	}
+	if m.MoreConflicts {
+		labels = append(labels, "others")
+	}
+	return human.Enumerate("and", labels...)
+}
+
+// formatTornCounts counts the keys that were, or may have been, in a transaction with a conflict.
+func (g *undoCommand) formatTornCounts(t *undo.Result) string {
+	var sentences []string
+	if t.Torn.Count > 0 {
+		sentences = append(sentences, fmt.Sprintf("Check %s whose transaction has a conflict.",
+			human.Count(t.Torn.Count, "key")))
+	}
+	if t.MaybeTorn > 0 {
+		cause := "Some lines of the log do not name their transaction, so"
+		if g.opts.Subject == "" {
+			cause = "Without -subject and -log,"
+		}
+		sentences = append(sentences, fmt.Sprintf("%s the undo cannot tell whether a conflict shares a "+
+			"transaction with %s.", cause, human.Count(t.MaybeTorn, "other key")))
+	}
+	return paragraphs(sentences...)
 }
 
 // warnings says what the undo may have missed, and what it leaves behind.

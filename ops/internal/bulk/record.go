@@ -40,6 +40,13 @@ type record struct {
 	Expires   int64           `json:"expires_at_ms,omitempty"` // Expires is in Unix milliseconds; 0 means never.
 }
 
+// MarshalRecord returns an entry as a line of a dump, without the newline. It fails for a damaged collection.
+func MarshalRecord(e Entry) ([]byte, error) {
+	var line bytes.Buffer
+	err := encodeRecord(&line, e)
+	return bytes.TrimSpace(line.Bytes()), err
+}
+
 // encodeRecord appends an entry as one JSON line, including the newline. The tenant is not written.
 func encodeRecord(dst *bytes.Buffer, e Entry) (err error) {
 	r := record{Key: e.Key, DB: e.DB, Type: entry.TypeName(e.Type), Expires: e.Expires}

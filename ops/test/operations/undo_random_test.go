@@ -38,24 +38,31 @@ const badSubject = "deploy"
 
 // modelKey is what an undo of badSubject must know of a key. The empty value stands for an absent key.
 type modelKey struct {
-	value    string
-	lastGood string
-	held     bool // held is set if a backup holds the last good write.
-	damaged  bool
-	conflict bool
-	inDoubt  bool // inDoubt is set if a write of the key has a line without a version, which may cause a conflict.
+	value       string
+	target      string // target is the last value before the damage.
+	held        bool   // held is set if a backup holds the target.
+	damaged     bool
+	overwritten bool // overwritten is set if a good write has followed the damage.
+	inDoubt     bool // inDoubt is set if a write of the key has a line without a version, which may cause a conflict.
+	// partners has the other keys of the bad transactions that wrote the key.
+	partners []string
 }
 
 func (k *modelKey) write(subject, value string) {
 	k.value = value
-	if subject == badSubject {
-		k.conflict = k.conflict || !k.held
+	switch {
+	case subject == badSubject:
 		k.damaged = true
-		return
+	case k.damaged:
+		k.overwritten = true
+	default:
+		k.target = value
+		k.held = false
 	}
-	k.conflict = k.damaged
-	k.lastGood = value
-	k.held = false
+}
+
+func (k *modelKey) conflicts() bool {
+	return k.damaged && (!k.held || (k.overwritten && k.value != k.target))
 }
 
 // deploySite is a cluster whose coordinators check tokens, and log the writes of two tenants.
@@ -160,6 +167,14 @@ func (s *deploySite) writeAtRandom(subject string) {
 		written = append(written, s.model[name])
 	}
 
+	if subject == badSubject {
+		for i, k := range written {
+			for _, other := range slices.Concat(steps[:i], steps[i+1:]) {
+				k.partners = append(k.partners, other.Key)
+			}
+		}
+	}
+
 	switch step := steps[0]; {
 	case len(steps) > 1 && tenant == deployTenants[0] && s.Rand.IntN(8) == 0:
 		s.commitInDoubt(c, steps, s.cutOff)
@@ -222,12 +237,12 @@ func (s *deploySite) backUpAll() time.Time {
 
 // undoAndCompare undoes the bad subject in all tenants, compares each key with the model, and counts the actions.
 func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
-	conflicts := map[[2]string]string{}
+	decisions := map[[2]string]undo.Decision{}
 	actions := map[undo.Action]int{}
 	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, undo.Options{
 		From: from, To: to, Subject: badSubject, Logs: s.logs, SkipConflicts: true,
 		Each: func(d *undo.Decision) error {
-			conflicts[[2]string{d.Tenant, d.Key}] = d.Reason
+			decisions[[2]string{d.Tenant, d.Key}] = *d
 			actions[d.Action]++
 			return nil
 		},
@@ -241,8 +256,8 @@ func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
 		if !errors.Is(err, coord.ErrKeyNotFound) {
 			s.Must(err)
 		}
-		reason := conflicts[name]
-		want := k.lastGood
+		reason := decisions[name].Reason
+		want := k.target
 		if reason != "" {
 			want = k.value
 		}
@@ -250,11 +265,31 @@ func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
 			s.Errorf("%v is %q, want %q; the model has %+v, and the conflict is %q", name, found.Value, want, k, reason)
 		}
 		versionless := k.inDoubt || strings.Contains(reason, "without a version")
-		if k.conflict != (reason != "") && !versionless {
+		if k.conflicts() != (reason != "") && !versionless {
 			s.Errorf("%v has the conflict %q, but the model has %+v", name, reason, k)
 		}
 	}
+	s.compareMarks(decisions)
 	return actions
+}
+
+// compareMarks checks that each key names exactly the conflicts among its partners.
+func (s *deploySite) compareMarks(decisions map[[2]string]undo.Decision) {
+	for name, d := range decisions {
+		var got, want []string
+		for _, conflict := range d.TransactionConflicts {
+			got = append(got, conflict.Key)
+		}
+		for _, partner := range s.model[name].partners {
+			if d.Action != undo.ActionConflict && decisions[[2]string{name[0], partner}].Action == undo.ActionConflict {
+				want = append(want, partner)
+			}
+		}
+		slices.Sort(want)
+		if !slices.Equal(got, slices.Compact(want)) || d.TransactionUnknown {
+			s.Errorf("%v has the marks %+v, want the conflicts %v", name, d.Marks, want)
+		}
+	}
 }
 
 // tryOnDeploySite runs a scenario on a new deploySite.

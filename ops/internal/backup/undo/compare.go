@@ -25,8 +25,14 @@ type difference struct {
 	Change   *pb.UndoChange
 	Reason   string // Reason is what to report if the key conflicts.
 	NoTarget bool   // NoTarget is set if the content that the key should have is unknown.
+	Doubtful bool   // Doubtful is set if the earlier content in Change may not be that of the last good write.
 	Expires  bool   // Expires is set if the earlier value expires, at a time after the first backup.
 	From, To string // From and To are excerpts.
+
+	LaterWriter  string          // LaterWriter is what to report if the key has the earlier content already.
+	Transactions []transactionID // Transactions has those that the undo of the key takes back.
+
+	Action Action // Action is empty until the coordinator has decided the key.
 }
 
 // comparison finds the differences of one tenant, and stores them in batches that each fit a request.
@@ -99,7 +105,15 @@ func (c *comparison) addChanged(key string, from, to *merge.Content) error {
 	if mayHaveFailed(from, to) {
 		conflict = failedRequest
 	}
-	return c.add(c.describe(key, from, to, conflict), to)
+	d := c.describe(key, from, to, conflict)
+	d.Doubtful = conflict == failedRequest || c.hasUnnamedVersion(key, from)
+	d.Transactions = []transactionID{unknownTransaction}
+	return c.add(d, to)
+}
+
+// hasUnnamedVersion reports whether a backup in between holds a version that Options.KeyFiles do not call bad.
+func (c *comparison) hasUnnamedVersion(key string, from *merge.Content) bool {
+	return c.keys != nil && c.keys.hasStranger(key, from.Decoded.Change())
 }
 
 // doubtOfKeys says why the versions in Options.KeyFiles forbid the undo of a key, or returns "".
@@ -112,7 +126,7 @@ func (c *comparison) doubtOfKeys(key string, from, to *merge.Content) string {
 		return inFlight
 	case !permitted:
 		return otherVersion
-	case c.keys.hasStranger(key, from.Decoded.Change()):
+	case c.hasUnnamedVersion(key, from):
 		return otherBetween
 	}
 	return ""
@@ -143,31 +157,51 @@ func (c *comparison) addWritten(key string, from, to *merge.Content) error {
 		}
 		return nil
 	}
-	if v.conflict != "" {
-		return c.addConflict(key, to, v.conflict)
+	if v.conflict != "" && !v.proven {
+		return c.addConflict(key, to, &v)
 	}
+	return c.addWithTarget(key, from, to, h, &v)
+}
 
+// addWithTarget continues addWritten for a key whose target some backup holds.
+func (c *comparison) addWithTarget(key string, from, to *merge.Content, h *history, v *verdict) error {
 	target, err := c.contentOf(v.target, from)
 	if err != nil {
 		return err
 	}
-	// The subject has stored what was there, or an undo, which leaves no line, has preceded the second backup.
+
 	last := to.Decoded.Change()
 	lastUnexplained := last != coord.ChangeID{} && h.find(last) == nil
-	if target.Equals(to) && (!v.unexplained || lastUnexplained) {
+	switch {
+	case v.conflict != "":
+	case target.Equals(to) && (!v.unexplained || lastUnexplained):
+		// The subject has stored what was there, or an undo, which leaves no line, has preceded the second backup.
 		c.tenant.Unchanged++
 		return nil
+	case lastUnexplained && to.GetUndecided():
+		v.conflict = inFlight
+	case v.unexplained:
+		v.conflict = unexplained
 	}
-	if lastUnexplained && to.GetUndecided() {
-		return c.addConflict(key, to, inFlight)
-	}
-	if v.unexplained {
-		return c.addConflict(key, to, unexplained)
+	if !v.proven {
+		return c.addConflict(key, to, v)
 	}
 
-	d := c.describe(key, target, to, c.doubtOfKeys(key, from, to))
-	if w := h.laterWrite(last); w != nil && !d.Change.Keep {
-		d.Reason = fmt.Sprintf(changedSinceBy, w)
+	// With a conflict, the coordinator never writes the key, but still says whether it has the target's content.
+	d := c.describe(key, target, to, cmp.Or(v.conflict, c.doubtOfKeys(key, from, to)))
+	d.Transactions = v.transactions
+	sinceBackup := h.laterWrite(last)
+	if sinceBackup != nil && !d.Change.Keep {
+		d.Reason = fmt.Sprintf(changedSinceBy, sinceBackup)
+	}
+
+	// A value may have returned by chance, as a counter's does. An absent key has nothing to check.
+	switch later := cmp.Or(v.overwriter, sinceBackup); {
+	case !target.Live:
+	case later != nil:
+		d.LaterWriter = later.String()
+	case v.unexplained:
+		d.LaterWriter = unknownWriter
 	}
 	return c.add(d, to)
 }
@@ -186,8 +220,9 @@ func (c *comparison) contentOf(w *write, first *merge.Content) (*merge.Content, 
 }
 
 // addConflict adds a key that conflicts whatever its present content is.
-func (c *comparison) addConflict(key string, to *merge.Content, reason string) error {
-	return c.add(difference{Change: &pb.UndoChange{Key: key, Keep: true}, Reason: reason, NoTarget: true}, to)
+func (c *comparison) addConflict(key string, to *merge.Content, v *verdict) error {
+	change := &pb.UndoChange{Key: key, Keep: true}
+	return c.add(difference{Change: change, Reason: v.conflict, NoTarget: true, Transactions: v.transactions}, to)
 }
 
 // describe returns the difference that takes a key back from the content to to the content from. A conflict, unless
@@ -210,7 +245,7 @@ func (c *comparison) describe(key string, from, to *merge.Content, conflict stri
 
 // add puts a difference into the batch. The later value is not sent, but counts because the coordinator reads it.
 func (c *comparison) add(d difference, to *merge.Content) error {
-	cost := d.Change.SizeVT() + len(to.GetValue())
+	cost := d.Change.SizeVT() + len(to.GetValue()) + transactionBytes*len(d.Transactions)
 	if len(c.batch) == merge.PartVersions || c.bytes+cost > merge.PartBytes {
 		if err := c.flush(); err != nil {
 			return err

@@ -8,4 +8,7 @@
 // contents of some versions. A key returns to its last version before the subject's first write, and only if the two
 // sources prove which version that is, and that nobody else wrote after it. See history.judge for the proof, and
 // coverage for how the log is known to be complete.
+//
+// Keys are undone one by one, so a conflict tears apart the transactions that wrote its key. Their other keys are still
+// undone, because one busy counter would otherwise block everything. They get Marks instead.
 package undo

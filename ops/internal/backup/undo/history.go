@@ -41,6 +41,8 @@ type write struct {
 	bad       bool // bad is set for the subject's writes in the period.
 	duplicate bool
 
+	transaction transactionID
+
 	// backup numbers the first backup in between that holds the version, from 1. It is 0 if none does.
 	backup int32
 	// content is the position of the version in subjectLog.contents, if a backup holds it and the write is not bad.
@@ -65,13 +67,13 @@ func compareVersions(a, b coord.ChangeID) int {
 }
 
 // strangers has versions of a key that backups hold, and that no line names. One of them may be the version of the
-// first backup, which needs no line. So two are enough to know whether there is another.
+// first backup, which needs no line. So the first two are enough to know the earliest other one.
 type strangers [2]coord.ChangeID
 
 func (s *strangers) add(version coord.ChangeID) {
 	if s[0] == (coord.ChangeID{}) {
 		s[0] = version
-	} else if version != s[0] && version != (coord.ChangeID{}) {
+	} else if version != s[0] && s[1] == (coord.ChangeID{}) {
 		s[1] = version
 	}
 }
@@ -79,6 +81,13 @@ func (s *strangers) add(version coord.ChangeID) {
 // besides reports whether there is another version than the given one.
 func (s *strangers) besides(version coord.ChangeID) bool {
 	return slices.ContainsFunc(s[:], func(v coord.ChangeID) bool { return v != version && v != coord.ChangeID{} })
+}
+
+// follow reports whether all versions except base are newer than the given one.
+func (s *strangers) follow(version, base coord.ChangeID) bool {
+	return !slices.ContainsFunc(s[:], func(v coord.ChangeID) bool {
+		return v != base && v != coord.ChangeID{} && !precedes(version, v)
+	})
 }
 
 // history has the writes around the period to a key that the subject wrote in the period.
@@ -132,6 +141,13 @@ type verdict struct {
 	// unexplained is set if a backup holds a version that no line names. That is a conflict, unless the key has
 	// returned to the target already, as after an earlier undo.
 	unexplained bool
+	// proven is set if the target is known to be the last good version before the subject's first write. A conflict
+	// then concerns only later writes, and does not count if they have left the key with the target's content.
+	proven bool
+	// overwriter is a good write after the subject's first one, or nil.
+	overwriter *write
+	// transactions has those of the subject's writes to the key.
+	transactions []transactionID
 
 	earlier, later int64 // These count the bad writes that turn out to be before the first backup or after the second.
 }
@@ -169,6 +185,7 @@ func (h *history) judge(from, to *merge.Content, fromMoment, toMoment time.Time)
 		}
 	}
 
+	v.transactions = h.badTransactions(since)
 	first := slices.IndexFunc(since, func(w *write) bool { return w.bad })
 	if first < 0 || tooLate(since[first]) {
 		v.conflict = h.doubtWithoutBadVersion(from, to)
@@ -180,12 +197,54 @@ func (h *history) judge(from, to *merge.Content, fromMoment, toMoment time.Time)
 		v.target = since[first-1]
 	}
 	v.unexplained = h.strangers.besides(base)
-	v.conflict = cmp.Or(
-		overwritten(since, first), doubtAboutTarget(since[:first]), h.doubtAboutVersionless(v.target, fromMoment))
-	if v.conflict == "" && v.target == nil && from.GetUndecided() && h.find(base) == nil {
-		v.conflict = failedRequest
+	bad := since[first]
+	v.overwriter = overwriter(since, bad)
+	aboutTarget := doubtAboutTarget(since[:first])
+	if v.target == nil && from.GetUndecided() && h.find(base) == nil {
+		aboutTarget = failedRequest
 	}
+	aboutVersionless := doubtAboutVersionless(h.versionless, v.target, fromMoment)
+	v.conflict = cmp.Or(overwritten(v.overwriter, bad), aboutTarget, aboutVersionless)
+
+	// A good write that may precede the bad one may be the last good write itself.
+	unordered := slices.ContainsFunc(since, func(w *write) bool {
+		return !w.bad && !precedes(w.version, bad.version) && !precedes(bad.version, w.version)
+	})
+	early, late := h.splitVersionless(bad)
+	v.proven = aboutTarget == "" && !unordered && h.strangers.follow(bad.version, base) &&
+		doubtAboutVersionless(early, v.target, fromMoment) == ""
+	v.overwriter = cmp.Or(v.overwriter, late)
 	return v
+}
+
+// badTransactions returns the transactions of the bad writes among since, and of those without a version.
+func (h *history) badTransactions(since []*write) (ids []transactionID) {
+	add := func(w *write) {
+		if w.bad && w.transaction != noTransaction {
+			ids = append(ids, w.transaction)
+		}
+	}
+	for _, w := range since {
+		add(w)
+	}
+	for i := range h.versionless {
+		add(&h.versionless[i])
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// splitVersionless returns the writes without a version that may precede a bad write, and a good one among the others
+// or nil.
+func (h *history) splitVersionless(bad *write) (early []write, late *write) {
+	for i, w := range h.versionless {
+		if w.at-int64(writeSlack) <= bad.version.Timestamp {
+			early = append(early, w)
+		} else if late == nil && !w.bad {
+			late = &h.versionless[i]
+		}
+	}
+	return early, late
 }
 
 // doubtWithoutBadVersion says why the subject may have changed a key although no line names such a version, or "".
@@ -203,19 +262,25 @@ func (h *history) doubtWithoutBadVersion(from, to *merge.Content) string {
 	return ""
 }
 
-// overwritten names a good write that does not precede the first bad one, which has the index first, or returns "".
-func overwritten(writes []*write, first int) string {
-	bad := writes[first]
+// overwriter returns the first good write that does not precede a bad one, or nil.
+func overwriter(writes []*write, bad *write) *write {
 	for _, w := range writes {
-		switch {
-		case w.bad || precedes(w.version, bad.version):
-		case w.author == bad.author:
-			return fmt.Sprintf(writtenAfterPeriod, w)
-		default:
-			return fmt.Sprintf(writtenByOther, w, bad.author)
+		if !w.bad && !precedes(w.version, bad.version) {
+			return w
 		}
 	}
-	return ""
+	return nil
+}
+
+// overwritten describes the conflict of a good write with an earlier bad one. It returns "" if good is nil.
+func overwritten(good, bad *write) string {
+	switch {
+	case good == nil:
+		return ""
+	case good.author == bad.author:
+		return fmt.Sprintf(writtenAfterPeriod, good)
+	}
+	return fmt.Sprintf(writtenByOther, good, bad.author)
 }
 
 // doubtAboutTarget says why the key cannot return to the last of the good writes, or "".
@@ -237,13 +302,13 @@ func doubtAboutTarget(good []*write) string {
 
 // doubtAboutVersionless names a write without a version that could change the verdict, or returns "". A nil target
 // stands for the version of the first backup.
-func (h *history) doubtAboutVersionless(target *write, fromMoment time.Time) string {
+func doubtAboutVersionless(versionless []write, target *write, fromMoment time.Time) string {
 	written := fromMoment
 	if target != nil {
 		written = time.Unix(0, target.version.Timestamp)
 	}
-	for i := range h.versionless {
-		w := &h.versionless[i]
+	for i := range versionless {
+		w := &versionless[i]
 		at := time.Unix(0, w.at)
 		// A good write must be older than the target, and a bad one newer.
 		harmless := at.Add(clockSlack).Before(written)

@@ -75,6 +75,8 @@ type keyLine struct {
 	Version *string `json:"version"` // An empty Version says that the version of a write is unknown.
 	Action  Action  `json:"action"`
 
+	LaterWriter string `json:"later_writer"`
+
 	Tenant   string `json:"tenant"`
 	TenantID string `json:"tenant_id"`
 
@@ -148,7 +150,8 @@ func (u *job) readKeys(ctx context.Context) error {
 	}
 
 	if s.ignored > 0 {
-		u.reporter.Printf("-keys: ignored %s of other tenants or of conflicts", human.Count(s.ignored, "line"))
+		u.reporter.Printf("-keys: ignored %s of other tenants, of conflicts or of later writers",
+			human.Count(s.ignored, "line"))
 	}
 	if len(s.keys) == 0 {
 		return fmt.Errorf("-keys names no key of tenant %q", s.tenant)
@@ -175,7 +178,7 @@ func (s *keySet) addLine(text []byte) error {
 	case err != nil:
 		return fmt.Errorf(`want JSON such as {"key":"cart/7"}, or else a log with -subject and -log: %w`, err)
 	case cmp.Or(l.Tenant, l.TenantID, s.tenant) != s.tenant:
-	case l.Action == ActionConflict:
+	case l.Action == ActionConflict, l.LaterWriter != "":
 		// The undo has left this key to another writer, whose change must not be taken for that of the undo.
 	default:
 		return s.add(&l)

@@ -15,11 +15,12 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/bulk"
 	"github.com/pairdb/coordinator/rpc/entry/writelog"
 )
 
-// maxLine is a number of bytes that no line of a dump or of a log reaches.
-const maxLine = 17 << 20
+// maxLine is a number of bytes that no line of a dump, an undo or a log reaches. That of a conflict has two values.
+const maxLine = 2*bulk.MaxLineBytes + 1<<20
 
 // eachLine visits the lines of a file, or of standard input for the path "-". A line is valid during its visit.
 func eachLine(ctx context.Context, path string, stdin io.Reader, visit func([]byte) error) error {
@@ -65,6 +66,9 @@ type logLine struct {
 	Version   string `json:"version"`
 	Outcome   string `json:"outcome"`
 	Duplicate bool   `json:"duplicate"`
+
+	Operation   string `json:"operation"`
+	Transaction string `json:"transaction"` // Release 0.5.0 does not write Transaction.
 
 	LastSeq  uint64    `json:"last_seq"`
 	LastTime time.Time `json:"last_time"`

@@ -35,6 +35,7 @@ type loggedWrite struct {
 	Version     coord.ChangeID
 	At          time.Time
 	Duplicate   bool
+	Transaction transactionID
 }
 
 // time returns when the write took effect: by its version if it has one, and otherwise by its line.
@@ -143,7 +144,9 @@ func (s *subjectLog) addLine(file string, text []byte) error {
 		return nil
 	}
 
-	w := loggedWrite{Tenant: l.Tenant, Author: l.author, At: l.Time, Duplicate: l.Duplicate}
+	w := loggedWrite{
+		Tenant: l.Tenant, Author: l.author, At: l.Time, Duplicate: l.Duplicate, Transaction: transactionOf(l),
+	}
 	var err error
 	if w.Key, err = l.stored(); err != nil {
 		return err
@@ -298,6 +301,7 @@ func (s *subjectLog) addToHistory(h *history, logged *loggedWrite) error {
 	w := write{
 		version: logged.Version, at: logged.At.UnixNano(), author: s.authors[logged.Author],
 		bad: s.isOfSubject(logged) && s.place(logged) == 0, duplicate: logged.Duplicate,
+		transaction: logged.Transaction,
 	}
 	switch {
 	case afterwards:

@@ -56,8 +56,15 @@ func (c subjectCase) try(t *testing.T, opts Options) (string, *Report) {
 	opts.From = firstMoment
 	opts.To = secondMoment
 	opts.SkipConflicts = true
+	each := opts.Each
 	opts.Each = func(k *Decision) error {
 		got = cmp.Or(k.Reason, string(k.Action))
+		if k.LaterWriter != "" {
+			got += " after " + k.LaterWriter
+		}
+		if each != nil {
+			return each(k)
+		}
 		return nil
 	}
 	opts.Tenant = "shop"
@@ -146,6 +153,78 @@ func TestUndoBySubjectDecidesEachKey(t *testing.T) {
 	} {
 		if got, _ := c.try(t, Options{}); !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestUndo_KeyThatHasItsTargetIsNoConflict(t *testing.T) {
+	type held = []backuptest.Held
+	type log = []request
+	var none backuptest.Held
+	old := wroteAt(-0.5, "old")
+	good := wroteAt(10, "good")
+	bad := wroteAt(40, "bad")
+	oldAgain := wroteAt(45, "old")
+	goodAgain := wroteAt(45, "good")
+	finished := wroteAt(45, "")
+	app := func(h backuptest.Held) request { return by("app", h) }
+	deploy := by("deploy", bad)
+	versionless := func(h backuptest.Held) request { return app(h).with(`"version":""`) }
+	const named = `none after "app" at 2026-03-01T12:45:00`
+
+	for name, c := range map[string]subjectCase{
+		"finished job":        {held{none, finished}, log{deploy, app(finished)}, "none "},
+		"collected tombstone": {held{none, none}, log{deploy, app(finished)}, "none "},
+		"counter":             {held{old, oldAgain}, log{deploy, app(oldAgain)}, named},
+		"target in between":   {held{old, good, goodAgain}, log{app(good), deploy, app(goodAgain)}, named},
+		"without a version":   {held{old, oldAgain}, log{deploy, versionless(oldAgain)}, named},
+
+		"other expiry":    {held{old, oldAgain.Until(minute(500))}, log{deploy, app(oldAgain)}, `written by "app"`},
+		"not the target":  {held{old, good, oldAgain}, log{app(good), deploy, app(oldAgain)}, `written by "app"`},
+		"target not held": {held{old, oldAgain}, log{app(good), deploy, app(oldAgain)}, `written by "app"`},
+		"target in doubt": {held{old, oldAgain}, log{versionless(good), deploy, app(oldAgain)}, `written by "app"`},
+		"target without a line": {
+			held{old, old, good, wroteAt(42, "other"), oldAgain}, log{deploy, app(oldAgain)}, `written by "app"`,
+		},
+		"target may have failed": {held{old.AsUndecided(), oldAgain}, log{deploy, app(oldAgain)}, `written by "app"`},
+	} {
+		got, _ := c.try(t, Options{})
+		if !strings.HasPrefix(got, c.want) || (c.want == "none " && got != c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestUndo_ConflictHasItsContentsAsFarAsKnown(t *testing.T) {
+	type held = []backuptest.Held
+	type log = []request
+	old := wroteAt(-0.5, "old")
+	good := wroteAt(10, "\xff").Until(minute(500))
+	bad := wroteAt(40, "bad")
+	later := wroteAt(45, "later")
+	erased := wroteAt(45, "")
+	overwrite := log{by("deploy", bad), by("app", later)}
+	afterGood := append(log{by("app", good)}, overwrite...)
+	current := fmt.Sprintf(`{"key":"k","value":"later"} %s `, later.Version.Change())
+
+	for name, c := range map[string]subjectCase{
+		"first backup": {held{old, later}, overwrite, current + `{"key":"k","value":"old"}`},
+		"created":      {held{{}, later}, overwrite, current + absentLine},
+		"expired":      {held{old.Until(minute(90)), later}, overwrite, current + absentLine},
+		"deleted":      {held{old, erased}, overwrite, absentLine + `  {"key":"k","value":"old"}`},
+		"not held":     {held{old, later}, afterGood, current},
+		"in between": {
+			held{old, good, later}, afterGood,
+			current + fmt.Sprintf(`{"key":"k","value_base64":"/w==","expires_at_ms":%d}`, minute(500).UnixMilli()),
+		},
+	} {
+		var got string
+		c.try(t, Options{Each: func(k *Decision) error {
+			got = fmt.Sprintf("%s %s %s", k.Current, k.CurrentVersion, k.LastGood)
+			return nil
+		}})
+		if got != c.want {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package undo
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -36,7 +37,8 @@ type Options struct {
 
 	Plan          bool // Plan stops after the check.
 	SkipConflicts bool // SkipConflicts writes the other keys although some conflict.
-	// Each, unless nil, is called once for every selected key that differs between the backups.
+	// Each, unless nil, is called for every selected key that differs between the backups. It is called again for a key
+	// only if Decision.TransactionConflicts has changed, because a client wrote another key after the check.
 	Each func(*Decision) error
 
 	// These fields are as in restore.Options.
@@ -121,6 +123,9 @@ const (
 	unknownOrder       = "the log cannot tell which write was last, by %s or by %s; repair the key by hand"
 )
 
+// unknownWriter is Decision.LaterWriter if only a backup shows the later write.
+const unknownWriter = "somebody whom no line names"
+
 // Decision is the decision about one key. Its JSON is a line that Options.KeyFiles accept.
 type Decision struct {
 	Tenant string `json:"tenant"`
@@ -128,6 +133,16 @@ type Decision struct {
 	Action  Action `json:"action"`
 	Reason  string `json:"reason,omitempty"`  // Reason explains a conflict.
 	Planned bool   `json:"planned,omitempty"` // Planned is set if the undo has stopped after the check.
+
+	// LaterWriter names who wrote after the subject, if the key exists and has the earlier content all the same.
+	LaterWriter string `json:"later_writer,omitempty"`
+	Marks
+
+	// Only a conflict that Options.Each gets has these fields. Current and LastGood are each a line of a dump, or
+	// {"absent":true}, or empty if the content is unknown.
+	Current        json.RawMessage `json:"current,omitempty"`
+	CurrentVersion string          `json:"current_version,omitempty"`
+	LastGood       json.RawMessage `json:"last_good,omitempty"`
 }
 
 // Example is a key with excerpts of its content in the two backups.
@@ -165,6 +180,23 @@ type Result struct {
 
 	Examples  []Example  // Examples has the first keys of each action, except for conflicts.
 	Conflicts []Decision // Conflicts has the first keys that conflict.
+
+	Rewritten Listing // Rewritten has the keys with a Decision.LaterWriter.
+	Torn      Listing // Torn has the keys with Marks.TransactionConflicts.
+	MaybeTorn int64   // MaybeTorn counts the keys with Marks.TransactionUnknown.
+}
+
+// Listing counts the keys of one kind, and has the first of them.
+type Listing struct {
+	Count int64
+	First []Decision
+}
+
+func (l *Listing) add(key *Decision) {
+	l.Count++
+	if len(l.First) < listedConflicts {
+		l.First = append(l.First, *key)
+	}
 }
 
 // A Result lists at most so many keys of one action.
@@ -244,7 +276,7 @@ func (u *job) tenantIDs() []string { return slices.Sorted(maps.Keys(u.tenants)) 
 
 // undo checks the keys of one tenant, and writes them if the options and the check permit that.
 func (u *job) undo(ctx context.Context, t *tenant) error {
-	proceed, err := u.check(ctx, t)
+	conflicts, proceed, err := u.check(ctx, t)
 	if err != nil {
 		return fmt.Errorf("check the keys: %w; nothing was written", err)
 	}
@@ -254,7 +286,7 @@ func (u *job) undo(ctx context.Context, t *tenant) error {
 
 	// A conflict that arises now does not stop the undo, because that would leave even more keys damaged.
 	t.Applied = true
-	if err := u.sendAll(ctx, t, "undoing", u.opts.Each); err != nil {
+	if err := u.apply(ctx, t, conflicts); err != nil {
 		u.reporter.Printf("the undo is incomplete; run the same command again to continue")
 		return err
 	}
@@ -262,107 +294,205 @@ func (u *job) undo(ctx context.Context, t *tenant) error {
 }
 
 // check asks what would happen to each key, and reports whether to write.
-func (u *job) check(ctx context.Context, t *tenant) (proceed bool, err error) {
-	if u.opts.Plan {
-		return false, u.sendAll(ctx, t, "checking", u.opts.Each)
+func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed bool, err error) {
+	// The decisions are held back, because their marks depend on the conflicts of later keys.
+	decided, err := newScratch[[]difference]()
+	if err != nil {
+		return nil, false, err
+	}
+	defer decided.close()
+	conflicts, err := u.sendAll(ctx, t, "checking", decided.add)
+	if err != nil {
+		return nil, false, err
 	}
 
-	// The decisions are held back, because each key is reported only once.
-	decisions, err := newScratch[*Decision]()
-	if err != nil {
-		return false, err
+	permitted := u.opts.SkipConflicts || t.Counts[ActionConflict] == 0
+	if permitted && !u.opts.Plan {
+		return conflicts, true, nil
 	}
-	defer decisions.close()
-	if err := u.sendAll(ctx, t, "checking", decisions.add); err != nil {
-		return false, err
-	}
-	proceed = u.opts.SkipConflicts || t.Counts[ActionConflict] == 0
-	if proceed || u.opts.Each == nil {
-		return proceed, nil
-	}
-	return false, decisions.each(0, decisions.size, u.opts.Each)
+	return conflicts, false, decided.each(0, decided.size, func(batch []difference) error {
+		t.recordMarks(batch, conflicts)
+		return u.publish(ctx, t, batch, conflicts)
+	})
 }
 
-// sendAll lets the coordinator decide a tenant's differences, and records the decisions. The function each may be nil.
-func (u *job) sendAll(ctx context.Context, t *tenant, step string, each func(*Decision) error) error {
+// apply writes the keys. It publishes each batch at once, so that an interrupted undo has told what it did. The marks
+// therefore follow the conflicts that the check has found, and are corrected at the end.
+func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet) error {
+	decided, err := newScratch[[]difference]()
+	if err != nil {
+		return err
+	}
+	defer decided.close()
+	conflicts, err := u.sendAll(ctx, t, "undoing", func(batch []difference) error {
+		if err := u.publish(ctx, t, batch, expected); err != nil {
+			return err
+		}
+		return decided.add(batch)
+	})
+	if err != nil {
+		return err
+	}
+
+	return decided.each(0, decided.size, func(batch []difference) error {
+		t.recordMarks(batch, conflicts)
+		corrected := slices.DeleteFunc(batch, func(d difference) bool {
+			return slices.Equal(expected.beside(&d), conflicts.beside(&d))
+		})
+		return u.publish(ctx, t, corrected, conflicts)
+	})
+}
+
+// sendAll lets the coordinator decide a tenant's differences, records the decisions, and passes each decided batch on.
+func (u *job) sendAll(
+	ctx context.Context, t *tenant, step string, each func([]difference) error,
+) (*conflictSet, error) {
 	t.Counts = map[Action]int64{}
 	t.Expired = 0
 	t.Examples = nil
 	t.Conflicts = nil
+	t.Rewritten = Listing{}
 	var done atomic.Int64
 	defer u.reporter.Show(progress.Func(func() string {
 		return fmt.Sprintf("%s %s: %d of %s", step, human.Text(t.Tenant), done.Load(), human.Count(t.selected, "key"))
 	}))()
 
-	return u.differences.each(t.start, t.end, func(batch []difference) error {
-		outcomes, err := u.send(ctx, t, batch)
+	conflicts := newConflictSet()
+	err := u.differences.each(t.start, t.end, func(batch []difference) error {
+		req := &pb.UndoChangesRequest{Plan: !t.Applied}
+		for _, d := range batch {
+			req.Changes = append(req.Changes, d.Change)
+		}
+		response, err := u.send(ctx, t, req)
 		if err != nil {
 			return err
 		}
-		for i, outcome := range outcomes {
-			key, err := t.record(&batch[i], outcome)
-			if err == nil && each != nil {
-				err = each(key)
-			}
-			if err != nil {
+
+		for i, outcome := range response.Outcomes {
+			d := &batch[i]
+			if err := d.decide(outcome); err != nil {
 				return err
+			}
+			t.record(d)
+			if d.Action == ActionConflict {
+				conflicts.add(d)
+			} else {
+				d.Change = &pb.UndoChange{Key: d.Change.Key} // The value would only fill a temporary file.
 			}
 		}
 		done.Add(int64(len(batch)))
-		return nil
+		return each(batch)
 	})
+	return conflicts, err
 }
 
-// send makes one request, and retries after transient errors.
-func (u *job) send(ctx context.Context, t *tenant, batch []difference) ([]pb.UndoChangesResponse_Outcome, error) {
-	req := &pb.UndoChangesRequest{TenantId: t.Tenant, Keyspace: t.keyspace, Plan: !t.Applied}
-	for _, d := range batch {
-		req.Changes = append(req.Changes, d.Change)
-	}
-	var response *pb.UndoChangesResponse
-	err := u.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
+// send makes one request for a tenant, and retries after transient errors.
+func (u *job) send(
+	ctx context.Context, t *tenant, req *pb.UndoChangesRequest,
+) (response *pb.UndoChangesResponse, err error) {
+	req.TenantId = t.Tenant
+	req.Keyspace = t.keyspace
+	err = u.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
 		response, err = u.conn.UndoChanges(ctx, req)
 		return err
 	})
 	switch {
 	case err != nil:
 		return nil, err
-	case len(response.Outcomes) != len(batch):
-		return nil, fmt.Errorf("the coordinator has decided %d keys of %d", len(response.Outcomes), len(batch))
+	case len(response.Outcomes) != len(req.Changes), len(response.Contents) > len(req.Changes):
+		return nil, fmt.Errorf("the coordinator has decided %d keys of %d", len(response.Outcomes), len(req.Changes))
 	}
-	return response.Outcomes, nil
+	return response, nil
 }
 
-// record adds the outcome for one key to the result.
-func (r *Result) record(d *difference, outcome pb.UndoChangesResponse_Outcome) (*Decision, error) {
+// decide sets the action that the coordinator's outcome stands for.
+func (d *difference) decide(outcome pb.UndoChangesResponse_Outcome) error {
 	if d.NoTarget {
 		outcome = pb.UndoChangesResponse_OUTCOME_CONFLICT // An absent key would otherwise count as undone.
 	}
-	key := Decision{Tenant: r.Tenant, KeyName: nameOf(d.Change.Key), Planned: !r.Applied}
 	switch outcome {
 	case pb.UndoChangesResponse_OUTCOME_RESTORED:
-		key.Action = ActionRestore
+		d.Action = ActionRestore
 	case pb.UndoChangesResponse_OUTCOME_DELETED:
-		key.Action = ActionDelete
+		d.Action = ActionDelete
 	case pb.UndoChangesResponse_OUTCOME_ALREADY_UNDONE:
-		key.Action = ActionNone
+		d.Action = ActionNone
 	case pb.UndoChangesResponse_OUTCOME_CONFLICT:
-		key.Action = ActionConflict
-		key.Reason = d.Reason
+		d.Action = ActionConflict
 	default:
-		return nil, fmt.Errorf("the coordinator reports the unknown outcome %d for %s", outcome, key.Label())
+		name := nameOf(d.Change.Key)
+		return fmt.Errorf("the coordinator reports the unknown outcome %d for %s", outcome, name.Label())
 	}
+	return nil
+}
 
+// decision describes a decided key, without marks and contents.
+func (r *Result) decision(d *difference) *Decision {
+	key := &Decision{Tenant: r.Tenant, KeyName: nameOf(d.Change.Key), Action: d.Action, Planned: !r.Applied}
+	switch d.Action {
+	case ActionConflict:
+		key.Reason = d.Reason
+	case ActionNone:
+		key.LaterWriter = d.LaterWriter
+	}
+	return key
+}
+
+// record adds a decided key to the result.
+func (r *Result) record(d *difference) {
+	key := r.decision(d)
 	r.Counts[key.Action]++
 	if key.Action == ActionDelete && d.Expires {
 		r.Expired++
 	}
+	if key.LaterWriter != "" {
+		r.Rewritten.add(key)
+	}
 	if key.Action == ActionConflict {
 		if len(r.Conflicts) < listedConflicts {
-			r.Conflicts = append(r.Conflicts, key)
+			r.Conflicts = append(r.Conflicts, *key)
 		}
 	} else if r.Counts[key.Action] <= listedExamples {
-		r.Examples = append(r.Examples, Example{key, d.From, d.To})
+		r.Examples = append(r.Examples, Example{*key, d.From, d.To})
 	}
-	return &key, nil
+}
+
+// recordMarks adds the marks of decided keys to the result, once all conflicts are known.
+func (r *Result) recordMarks(batch []difference, conflicts *conflictSet) {
+	for i := range batch {
+		key := r.decision(&batch[i])
+		key.Marks = conflicts.marks(&batch[i])
+		if len(key.TransactionConflicts) > 0 {
+			r.Torn.add(key)
+		}
+		if key.TransactionUnknown {
+			r.MaybeTorn++
+		}
+	}
+}
+
+// publish passes decided keys to Options.Each.
+func (u *job) publish(ctx context.Context, t *tenant, batch []difference, conflicts *conflictSet) error {
+	if u.opts.Each == nil {
+		return nil
+	}
+	current := u.newContentReader(t, batch)
+	for i := range batch {
+		d := &batch[i]
+		key := t.decision(d)
+		key.Marks = conflicts.marks(d)
+		if d.Action == ActionConflict {
+			content, err := current.next(ctx)
+			if err != nil {
+				return fmt.Errorf("read the conflict %s: %w", key.Label(), err)
+			}
+			key.Current = currentLine(d.Change.Key, content)
+			key.CurrentVersion = content.GetVersion()
+			key.LastGood = d.lastGoodLine(u.now)
+		}
+		if err := u.opts.Each(key); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -127,6 +127,7 @@ func undoCases() map[string]undoCase {
 		"unknown version":     filtered(`{"key":"k","version":""}`, otherVersion),
 		"other tenant":        filtered(`{"key":"k","tenant":"crm"}`, "names no key"),
 		"conflict of an undo": filtered(`{"key":"k","action":"conflict"}`, "names no key"),
+		"left to its writer":  filtered(`{"key":"k","action":"none","later_writer":"app"}`, "names no key"),
 		"empty file":          filtered("\n", "names no key"),
 		"no JSON":             filtered(key+"k", "line 2: want JSON"),
 		"no key":              filtered(`{"name":"k"}`, "need either"),

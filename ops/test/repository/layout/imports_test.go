@@ -63,7 +63,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"ops/internal/backup/continuous", commands + backup + "take"},
 		{"ops/internal/backup/restore", commands + backup + "merge rpc/entry/check"},
 		{"ops/internal/backup/undo", commands + backup + "merge" + backup + "restore rpc/collection" +
-			" rpc/entry/writelog"},
+			" rpc/entry/writelog ops/internal/bulk"},
 		{"ops/internal/backup/backuptest", stored + " ops/test/support/must"},
 		{"ops/internal/wiring", "coord/engine rpc/entry"},
 		{"ops/internal/rollcall", contract + " rpc/storage"},
