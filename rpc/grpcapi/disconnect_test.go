@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
@@ -36,7 +37,6 @@ func TestClientThatLeaves(t *testing.T) {
 		<-ctx.Done()
 		return fmt.Errorf("%w: %w", coord.ErrDeadlineExceeded, context.Cause(ctx))
 	}
-	codes := make(chan entry.Code, 1)
 	var endless bool
 	var once *sync.Once
 	engine := &listingEngine{
@@ -88,10 +88,11 @@ func TestClientThatLeaves(t *testing.T) {
 		{"the deadline of a read has passed", read, false, nil, entry.DeadlineExceeded},
 		{"the deadline of a listing has passed", scan, false, nil, entry.DeadlineExceeded},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		leave := func(t *testing.T) {
 			endless = c.endless
 			reached = make(chan struct{})
 			once = new(sync.Once)
+			codes := make(chan entry.Code, 1)
 			_, conn := start(t, entry.Options{
 				Engine: fakeengine.Parts(engine), Observe: func(c *entry.Call) { codes <- c.Code },
 			})
@@ -113,7 +114,8 @@ func TestClientThatLeaves(t *testing.T) {
 			if got := <-codes; got != c.want {
 				t.Errorf("code %s, want %s", got, c.want)
 			}
-		})
+		}
+		t.Run(c.name, func(t *testing.T) { virtualtime.Test(t, leave) })
 	}
 }
 

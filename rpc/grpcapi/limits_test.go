@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
@@ -22,76 +23,78 @@ import (
 // An operation beyond the limits of its tenant never reaches the engine, whichever way
 // it is sent.
 func TestRateLimit(t *testing.T) {
-	asked := 0
-	engine := &script{
-		write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
-			asked++
-			return coord.WriteResult{Level: coord.Quorum}, nil
-		},
-		limits: func(tenant string) (coord.TenantLimits, bool) {
-			return coord.TenantLimits{OperationsPerSecond: 1, BytesPerSecond: coord.NoLimit}, tenant == "small"
-		},
-	}
-	_, conn := start(t, entry.Options{
-		Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10},
-	})
-	client := pb.NewCoordinatorServiceClient(conn)
-	ctx := testContext(t)
-	write := func(tenant string, bytes int) error {
-		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
-			TenantId: tenant, Key: "k", Value: make([]byte, bytes),
-		})
-		return err
-	}
-	if err := write("small", 1000); err != nil {
-		t.Fatal(err)
-	}
-	f := failureOf(t, write("small", 0))
-	f.want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
-	if f.retryIn <= 500*time.Millisecond || f.retryIn > time.Second {
-		t.Errorf("retry in %v, want about a second", f.retryIn)
-	}
-	_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "small", Key: "k"})
-	failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
-	_, err = client.ListKeys(ctx, &pb.ListKeysRequest{TenantId: "small"})
-	failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
-
-	batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{
-		TenantId: "small", Items: []*pb.BatchWriteItem{{Key: "k"}},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	stream, err := client.Pipeline(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := stream.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{
-		{Id: 1, Kind: pb.PipelineOperation_KIND_WRITE, TenantId: "small", Key: "k"},
-	}}); err != nil {
-		t.Fatal(err)
-	}
-	answer, err := stream.Recv()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for what, s := range map[string]*pb.OperationStatus{
-		"batch": batch.Results[0].Status, "pipeline": answer.Answers[0].Status,
-	} {
-		if s.GetReason() != "RATE_LIMIT_EXCEEDED" || s.GetOutcome() != "not_applied" || s.GetRetryDelayMs() < 1 {
-			t.Errorf("%s: %v", what, s)
+	virtualtime.Test(t, func(t *testing.T) {
+		asked := 0
+		engine := &script{
+			write: func(context.Context, coord.WriteRequest) (coord.WriteResult, error) {
+				asked++
+				return coord.WriteResult{Level: coord.Quorum}, nil
+			},
+			limits: func(tenant string) (coord.TenantLimits, bool) {
+				return coord.TenantLimits{OperationsPerSecond: 1, BytesPerSecond: coord.NoLimit}, tenant == "small"
+			},
 		}
-	}
-	if asked != 1 {
-		t.Errorf("the engine was asked %d times, want once", asked)
-	}
+		_, conn := start(t, entry.Options{
+			Engine: fakeengine.Parts(engine), TenantLimits: coord.TenantLimits{BytesPerSecond: 10},
+		})
+		client := pb.NewCoordinatorServiceClient(conn)
+		ctx := testContext(t)
+		write := func(tenant string, bytes int) error {
+			_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
+				TenantId: tenant, Key: "k", Value: make([]byte, bytes),
+			})
+			return err
+		}
+		if err := write("small", 1000); err != nil {
+			t.Fatal(err)
+		}
+		f := failureOf(t, write("small", 0))
+		f.want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
+		if f.retryIn != time.Second {
+			t.Errorf("retry in %v, want a second", f.retryIn)
+		}
+		_, err := client.ReadKeyValue(ctx, &pb.ReadKeyValueRequest{TenantId: "small", Key: "k"})
+		failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
+		_, err = client.ListKeys(ctx, &pb.ListKeysRequest{TenantId: "small"})
+		failureOf(t, err).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
 
-	// The limit in the configuration applies to tenants without their own. A large value
-	// is accepted, and the next operation must wait.
-	if err := write("other", 1000); err != nil {
-		t.Fatal(err)
-	}
-	failureOf(t, write("other", 1)).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
+		batch, err := client.BatchWrite(ctx, &pb.BatchWriteRequest{
+			TenantId: "small", Items: []*pb.BatchWriteItem{{Key: "k"}},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		stream, err := client.Pipeline(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stream.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{
+			{Id: 1, Kind: pb.PipelineOperation_KIND_WRITE, TenantId: "small", Key: "k"},
+		}}); err != nil {
+			t.Fatal(err)
+		}
+		answer, err := stream.Recv()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for what, s := range map[string]*pb.OperationStatus{
+			"batch": batch.Results[0].Status, "pipeline": answer.Answers[0].Status,
+		} {
+			if s.GetReason() != "RATE_LIMIT_EXCEEDED" || s.GetOutcome() != "not_applied" || s.GetRetryDelayMs() < 1 {
+				t.Errorf("%s: %v", what, s)
+			}
+		}
+		if asked != 1 {
+			t.Errorf("the engine was asked %d times, want once", asked)
+		}
+
+		// The limit in the configuration applies to tenants without their own. A large value
+		// is accepted, and the next operation must wait.
+		if err := write("other", 1000); err != nil {
+			t.Fatal(err)
+		}
+		failureOf(t, write("other", 1)).want(t, codes.ResourceExhausted, "RATE_LIMIT_EXCEEDED", "not_applied")
+	})
 }
 
 // A tenant at its quota can read and delete, but not write.

@@ -523,36 +523,40 @@ func TestStopCutsPipelinesOff(t *testing.T) {
 // A stream that has reached its age limit accepts nothing more, answers what it has
 // accepted, and ends with OK.
 func TestPipelinesEndGracefullyWithAge(t *testing.T) {
-	engine := &held{}
-	_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)}, Options{MaxPipelineAge: 50 * time.Millisecond})
-	p := openPipe(t, testContext(t), conn)
-	const slow = 1
-	p.send(&pb.PipelineOperation{Id: slow, Kind: kindRead, TenantId: "t", Key: "k"})
-	must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
-	// The result is the same whether the read ends before or after the age limit.
-	defer time.AfterFunc(100*time.Millisecond, func() { engine.answer("k", "v") }).Stop()
-	answered := false
-	for id := uint64(slow + 1); ; id++ {
-		write := &pb.PipelineRequest{
-			Operations: []*pb.PipelineOperation{{Id: id, Kind: kindWrite, TenantId: "t", Key: "k"}},
+	virtualtime.Test(t, func(t *testing.T) {
+		engine := &held{}
+		ageing := Options{MaxPipelineAge: 50 * time.Millisecond}
+		_, conn := start(t, entry.Options{Engine: fakeengine.Parts(engine)}, ageing)
+		p := openPipe(t, testContext(t), conn)
+		const slow = 1
+		p.send(&pb.PipelineOperation{Id: slow, Kind: kindRead, TenantId: "t", Key: "k"})
+		must.Eventually(t, "the read is in flight", func() bool { return engine.waits() == 1 })
+		// The read ends after the age limit.
+		defer time.AfterFunc(100*time.Millisecond, func() { engine.answer("k", "v") }).Stop()
+		answered := false
+		for id := uint64(slow + 1); ; id++ {
+			write := &pb.PipelineRequest{
+				Operations: []*pb.PipelineOperation{{Id: id, Kind: kindWrite, TenantId: "t", Key: "k"}},
+			}
+			if err := p.stream.Send(write); err != nil && err != io.EOF {
+				t.Fatal(err)
+			}
+			m, err := p.stream.Recv()
+			if err == io.EOF {
+				break
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, a := range m.Answers {
+				answered = answered || (a.Id == slow && string(a.Value) == "v")
+			}
+			time.Sleep(time.Millisecond) // Virtual time passes only while the test waits.
 		}
-		if err := p.stream.Send(write); err != nil && err != io.EOF {
-			t.Fatal(err)
+		if !answered {
+			t.Error("the stream ended without the answer to an operation that it had accepted")
 		}
-		m, err := p.stream.Recv()
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, a := range m.Answers {
-			answered = answered || (a.Id == slow && string(a.Value) == "v")
-		}
-	}
-	if !answered {
-		t.Error("the stream ended without the answer to an operation that it had accepted")
-	}
+	})
 }
 
 func TestAClientThatGoesAway(t *testing.T) {

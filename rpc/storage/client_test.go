@@ -230,7 +230,7 @@ func TestOneKeyspaceLeavesRoomForLargeValues(t *testing.T) {
 }
 
 func TestDeadlinesAreSwept(t *testing.T) {
-	onBothStreams(t, func(t *testing.T, start starter) {
+	onBothStreamsInVirtualTime(t, func(t *testing.T, start starter) {
 		replica := newMemoryReplica()
 		client := start(t, replica).connect(Options{HungAfter: time.Hour})
 		done := make(ended, 100)
@@ -260,8 +260,7 @@ func TestDeadlinesAreSwept(t *testing.T) {
 }
 
 func TestCallsOnASilentNodeAreRejectedUntilItResponds(t *testing.T) {
-	onBothStreams(t, func(t *testing.T, start starter) {
-		t.Parallel()
+	onBothStreamsInVirtualTime(t, func(t *testing.T, start starter) {
 		replica := newMemoryReplica()
 		client := start(t, replica).connect(Options{HungAfter: 50 * time.Millisecond})
 		done := make(ended, 100)
@@ -286,18 +285,20 @@ func TestCallsOnASilentNodeAreRejectedUntilItResponds(t *testing.T) {
 }
 
 func TestIdleNodeIsNotHung(t *testing.T) {
-	client := startNode(t, newMemoryReplica()).connect(Options{HungAfter: 20 * time.Millisecond})
-	done := make(ended, 1)
-	for range 5 {
-		client.Do(readCall("k", 10*time.Second, done))
-		if err := done.wait(t).Err; err != nil {
-			t.Fatal(err)
+	onBothStreamsInVirtualTime(t, func(t *testing.T, start starter) {
+		client := start(t, newMemoryReplica()).connect(Options{HungAfter: 20 * time.Millisecond})
+		done := make(ended, 1)
+		for range 5 {
+			client.Do(readCall("k", 10*time.Second, done))
+			if err := done.wait(t).Err; err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(50 * time.Millisecond)
+			if err := client.Unavailable(); err != nil {
+				t.Errorf("after a pause: %v", err)
+			}
 		}
-		time.Sleep(50 * time.Millisecond)
-		if err := client.Unavailable(); err != nil {
-			t.Errorf("after a pause: %v", err)
-		}
-	}
+	})
 }
 
 func TestLargeValuesHaveTheirOwnStream(t *testing.T) {

@@ -7,8 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/test/bufconn"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 type starter func(testing.TB, coord.Replica) *storageNode
@@ -22,6 +25,22 @@ func startOwnNode(t testing.TB, replica coord.Replica) *storageNode {
 func onBothStreams(t *testing.T, test func(*testing.T, starter)) {
 	t.Run("socket", func(t *testing.T) { test(t, startNode) })
 	t.Run("pipe", func(t *testing.T) { test(t, startOwnNode) })
+}
+
+// onBothStreamsInVirtualTime is onBothStreams for a test whose calls have short deadlines.
+func onBothStreamsInVirtualTime(t *testing.T, test func(*testing.T, starter)) {
+	for name, local := range map[string]bool{"connection": false, "pipe": true} {
+		start := func(t testing.TB, replica coord.Replica) *storageNode {
+			n := &storageNode{t: t, replica: replica, address: "127.0.0.1:1", local: local}
+			n.memory = bufconn.Listen(1 << 20)
+			n.start()
+			t.Cleanup(n.kill)
+			return n
+		}
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) { test(t, start) })
+		})
+	}
 }
 
 func TestOwnNodeNeedsNoSocket(t *testing.T) {

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/test/bufconn"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/ops/test/support/fakenode"
@@ -276,6 +278,8 @@ type storageNode struct {
 	server  *Server
 	served  chan error
 	local   bool // local makes clients use a pipe.
+	// memory replaces the socket, unless it is nil. Such a node cannot start again.
+	memory *bufconn.Listener
 }
 
 func startNode(t testing.TB, replica coord.Replica) *storageNode {
@@ -288,11 +292,13 @@ func startNode(t testing.TB, replica coord.Replica) *storageNode {
 
 func (n *storageNode) start() {
 	n.t.Helper()
-	lis, err := net.Listen("tcp", n.address)
+	lis, err := n.listen()
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	n.address = lis.Addr().String()
+	if n.memory == nil {
+		n.address = lis.Addr().String()
+	}
 	if n.server, err = NewServer(ServerOptions{Replica: n.replica}); err != nil {
 		n.t.Fatal(err)
 	}
@@ -300,6 +306,13 @@ func (n *storageNode) start() {
 	server := n.server
 	served := n.served
 	go func() { served <- server.Serve(lis) }()
+}
+
+func (n *storageNode) listen() (net.Listener, error) {
+	if n.memory != nil {
+		return n.memory, nil
+	}
+	return net.Listen("tcp", n.address)
 }
 
 // kill cuts every connection.
@@ -322,6 +335,9 @@ func (n *storageNode) connect(opts Options) *Client {
 	opts.Address = n.address
 	if n.local {
 		opts.Local = n.server
+	}
+	if n.memory != nil {
+		opts.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return n.memory.DialContext(ctx) }
 	}
 	c, err := Dial(opts)
 	if err != nil {

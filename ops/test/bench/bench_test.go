@@ -45,8 +45,10 @@ func TestLoadOnEcho(t *testing.T) {
 	if rejected, err := echo.fill(t.Context(), o.load, 1000); err != nil || rejected != 0 {
 		t.Errorf("writing all keys: %d rejected, %v", rejected, err)
 	}
+	counted := o.load
+	counted.Count = 100 // On a busy machine, a short period can pass without a request.
 	for _, op := range operations {
-		got, err := echo.sample(t.Context(), o.load, op, 10, 100*time.Millisecond)
+		got, err := echo.sample(t.Context(), counted, op, 10, 0)
 		if err != nil || got.perSecond <= 0 || got.failed != 0 {
 			t.Errorf("%s: %+v, %v", op.name, got, err)
 		}
