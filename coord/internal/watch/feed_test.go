@@ -35,9 +35,9 @@ func TestReadCoversNothingLater(t *testing.T) {
 		for _, r := range tc.reports {
 			f.markChanged(1, &coord.KeyChange{Key: "a", Version: r.version}, r.at)
 		}
-		l := &keyRead{began: began, Transfer: protocol.Transfer{Complete: tc.complete}}
+		l := &finishedRead{began: began, Transfer: protocol.Transfer{Complete: tc.complete}}
 		l.Version.Timestamp = first.Timestamp
-		if got := l.covers(f.pending["a"]); got != tc.covered {
+		if got := l.covers(f.next.keys["a"]); got != tc.covered {
 			t.Errorf("%s: covered is %t", name, got)
 		}
 	}

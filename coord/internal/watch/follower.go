@@ -1,6 +1,8 @@
 package watch
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -13,17 +15,26 @@ import (
 // and so is in the logs of most of the key's replicas. The follower reads all logs. Each change requires a read of
 // the key that finds the changed version or a higher version: then the client has seen the change, or a successor.
 // The result of a quorum read is committed, and never older than an earlier result.
+//
+// Beside busy writers, some key is always waiting for its read. So the follower works in batches. It seals the keys
+// that wait, and notes how far it has read the logs. Later reports join the next batch, even those of the same keys.
+// Once the sealed keys have been read, the token advances to the noted positions.
 type follower struct {
 	epoch uint64                  // epoch belongs to the ring whose nodes' change logs are read.
 	logs  map[uint64]*followedLog // logs has the position in each node's change log, by diskKey of the node's disk.
 	// alone is set if one replica is a quorum, so a version may be in only one node's log.
-	alone   bool
-	pending map[string]pendingKey    // pending contains the changed keys that the watch has yet to read.
-	sent    [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
-	locked  map[string]*lockedKey    // locked contains the keys that were locked at the last read.
+	alone bool
+	turns uint64 // turns counts the pages that were read from all logs.
+
+	sealed   batch      // sealed has the keys that must be read before the resume token advances to sealedAt.
+	sealedAt checkpoint // sealedAt is how far the logs had been read when the batch was sealed.
+	next     batch      // next has the keys that were reported or listed since then.
+
+	sent   [2]map[string]coord.Head // sent remembers recently sent versions; sent[0] is the newer map.
+	locked map[string]*lockedKey    // locked contains the keys that were locked at the last read.
 	// stranded contains the keys whose reported version may be only on a node that does not respond (see strand).
 	stranded map[string]pendingKey
-	// settled is the resume token as of the last time when all keys in f.pending had been read.
+	// settled is the resume token of the last batch whose keys have all been read.
 	settled []byte
 	token   []byte // token is the resume token for the client, or nil if there is none yet.
 
@@ -36,24 +47,17 @@ type follower struct {
 // lockedKey is a key whose lock holds the resume token back. The lock's transaction may have committed a change,
 // which no log reports until the lock is resolved. So a watch that resumes must read the key again.
 type lockedKey struct {
-	id coord.TransactionID
+	id      coord.TransactionID
+	version coord.Ballot // version is the key's version that has the lock.
 	// token is a resume token from before the key's change, or nil if no node's change log had the key.
 	token           []byte
 	found, followed time.Time
 }
 
-// pendingKey is what the nodes' change logs have reported about a key that a watch must read.
-type pendingKey struct {
-	least    coord.Ballot // least is the lowest version that a read of the key must find to include the change.
-	reports  int          // reports counts the nodes that have logged the key's awaited version (the field least).
-	reported time.Time    // reported is when a node last reported a version that the client has not been sent.
-
-	reporters []uint64 // reporters are the logs that have reported any version of the key.
-	oldest    int64    // oldest is the lowest timestamp among the reported versions, or 0 if the key was only listed.
-}
-
 type followedLog struct {
 	at uint64 // The watch has read the node's change log up to this position.
+	// turn is follower.turns as of the log's last page.
+	turn uint64
 	// settled is the position in the resume token, which stays behind at while the node may hold a stranded version.
 	settled uint64
 	// leaving is set while a migration removes the node. done is set once the log of a leaving node has been read up
@@ -144,6 +148,13 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	return r.coveredWithout(absent)
 }
 
+// logsInTurn returns the logs, beginning with the one that has waited longest for its next page.
+func (f *follower) logsInTurn() []uint64 {
+	ids := slices.AppendSeq(make([]uint64, 0, len(f.logs)), maps.Keys(f.logs))
+	slices.SortFunc(ids, func(a, b uint64) int { return cmp.Compare(f.logs[a].turn, f.logs[b].turn) })
+	return ids
+}
+
 // read marks the keys in a page of a node's change log as to be read. wanted reports whether the client watches a key.
 func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key string) bool, now time.Time) {
 	l := f.logs[id]
@@ -153,6 +164,8 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 		}
 	}
 	l.at = page.Next
+	f.turns++
+	l.turn = f.turns
 	if l.leaving && !page.More && page.Epoch >= f.epoch {
 		l.done = true
 	}
@@ -163,30 +176,29 @@ func (f *follower) markChanged(log uint64, c *coord.KeyChange, now time.Time) {
 	if f.wasSent(c.Key, c.Version) {
 		return
 	}
-
-	pending := f.awaited(c.Key)
-	switch order := c.Version.Compare(pending.least); {
-	case order > 0:
-		pending.least = c.Version
-		pending.reports = 1
-	case order == 0:
-		pending.reports++
-	}
-	if !slices.Contains(pending.reporters, log) {
-		pending.reporters = append(pending.reporters, log)
-	}
-	if pending.oldest == 0 || c.Version.Timestamp < pending.oldest {
-		pending.oldest = c.Version.Timestamp
-	}
-	f.markPending(c.Key, pending, now)
+	f.next.add(c.Key, pendingKey{
+		least: c.Version, reports: 1, reported: now, reporters: []uint64{log}, oldest: c.Version.Timestamp,
+	})
 }
 
 // markListed notes that a key of a resync must be read and sent to the client, in any version.
 func (f *follower) markListed(key string, now time.Time) {
 	if !f.wasSent(key, coord.Ballot{}) {
-		f.markPending(key, f.awaited(key), now)
+		f.next.add(key, pendingKey{reported: now})
+		f.next.listed = true
 	}
 }
+
+// markLocked notes that a locked key must be read again, although no log has reported the end of the lock.
+func (f *follower) markLocked(key string, now time.Time) {
+	f.next.add(key, pendingKey{least: f.locked[key].version, reported: now, rereads: true})
+}
+
+// idle reports whether no key waits for a read.
+func (f *follower) idle() bool { return f.sealed.empty() && f.next.empty() }
+
+// awaitsListed reports whether a listed key may still wait for its read.
+func (f *follower) awaitsListed() bool { return f.sealed.listed || f.next.listed }
 
 // wasSent reports whether the client has recently got a version of a key, or a higher one.
 func (f *follower) wasSent(key string, version coord.Ballot) bool {
@@ -198,62 +210,54 @@ func (f *follower) wasSent(key string, version coord.Ballot) bool {
 	return false
 }
 
-// awaited returns the reports of a key that no read has answered yet.
-func (f *follower) awaited(key string) pendingKey {
-	if stranded, ok := f.stranded[key]; ok {
-		return stranded
-	}
-	return f.pending[key]
-}
-
-// markPending makes a key wait for a read that begins after now.
-func (f *follower) markPending(key string, pending pendingKey, now time.Time) {
-	if f.pending == nil {
-		f.pending = map[string]pendingKey{}
-	}
-	pending.reported = now
-	f.pending[key] = pending
-	delete(f.stranded, key)
-}
-
 // strand sets a pending key aside, after a quorum read has missed its reported version and has not heard from a node
 // that reported it. The version is not committed, so the client misses nothing, and the watch must not stall until the
 // node is back. But the node may still hold the version, which can be committed later without a second report in that
 // log. So the key is read again from time to time, and the resume token keeps its position in that log.
 //
 // strand reports false if too many keys are stranded. The key must then stay pending.
-func (f *follower) strand(key string, unheard []uint64) bool {
-	if len(f.stranded) >= maxPending {
+func (f *follower) strand(key string, pending pendingKey, unheard []uint64) bool {
+	if len(f.stranded) >= maxStranded {
 		return false
 	}
 	if f.stranded == nil {
 		f.stranded = map[string]pendingKey{}
 	}
-	pending := f.pending[key]
 	pending.reporters = unheard
-	f.stranded[key] = pending
+	f.stranded[key] = f.stranded[key].with(pending)
 	return true
 }
 
-// retryStranded makes the stranded keys pending again.
+// retryStranded makes the stranded keys wait for a read that begins after now.
 func (f *follower) retryStranded(now time.Time) {
 	for key, pending := range f.stranded {
-		f.markPending(key, pending, now)
+		pending.reported = now
+		f.sealed.add(key, pending) // The reports may precede sealedAt, so the token must not advance to there yet.
 	}
+	clear(f.stranded)
 }
 
-// found takes the result of reading a changed key, and reports whether the version must be sent to the client.
-func (f *follower) found(key string, version *coord.Head, now time.Time) (send bool) {
-	f.noteLock(key, version.Lock, now)
-	oldest := f.pending[key].oldest
-	delete(f.pending, key)
+// found takes the result of reading a key of a batch, and reports whether the version must be sent to the client.
+func (f *follower) found(b *batch, key string, version *coord.Head, now time.Time) (send bool) {
+	pending := b.keys[key]
+	b.remove(key)
+	f.noteLock(key, version, pending, now)
+
+	// The read may also answer the key's other reports.
+	if later, ok := f.next.keys[key]; ok && includes(version, later.least, f.wall) {
+		f.next.remove(key)
+	}
+	if stranded, ok := f.stranded[key]; ok && includes(version, stranded.least, f.wall) {
+		delete(f.stranded, key)
+	}
+
 	if version.Stripped && version.Lock != nil {
 		return false // The lock's transaction may have renewed the value. The logs report the end of the lock.
 	}
 
 	// A key that was never written is not sent. It has no version, or the placeholder that a lock leaves.
 	// A deleted key has no version either once its tombstone is collected, and that deletion must be sent.
-	send = version.Change() != coord.ChangeID{} || f.mayBeCollected(oldest)
+	send = version.Change() != coord.ChangeID{} || f.mayBeCollected(pending.oldest)
 	for _, sent := range f.sent {
 		if head, ok := sent[key]; ok && head.Change() == version.Change() && (head.Stripped || !version.Stripped) {
 			send = false
@@ -274,14 +278,15 @@ func (f *follower) mayBeCollected(timestamp int64) bool {
 	return timestamp != 0 && f.wall().Sub(time.Unix(0, timestamp)).Abs() > f.tombstoneGrace/2
 }
 
-// noteLock records the transaction lock that a read has found on a changed key. lock is nil if the key is unlocked.
-func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
+// noteLock records whether the version that a read has found for a pending key has the lock of a transaction.
+func (f *follower) noteLock(key string, version *coord.Head, pending pendingKey, now time.Time) {
+	lock := version.Lock
 	switch known := f.locked[key]; {
 	case lock == nil:
 		delete(f.locked, key)
 	case known == nil || known.id != lock.ID:
-		l := &lockedKey{id: lock.ID, found: now}
-		if f.pending[key].least != (coord.Ballot{}) {
+		l := &lockedKey{id: lock.ID, version: version.Ballot(), found: now}
+		if pending.least != (coord.Ballot{}) {
 			l.token = f.settled
 		}
 		if f.locked == nil {
@@ -291,9 +296,20 @@ func (f *follower) noteLock(key string, lock *coord.Lock, now time.Time) {
 	}
 }
 
-// settle advances the resume token if no changed key remains to be read, but not past a key locked by a transaction.
+// seal begins the next batch, unless keys of the sealed one remain to be read.
+func (f *follower) seal() {
+	if f.sealed.empty() {
+		f.sealed, f.next = f.next, f.sealed
+		f.noteCheckpoint()
+	}
+}
+
+// settle advances the resume token if all sealed keys have been read, but not past a key locked by a transaction.
 func (f *follower) settle(keyspace string) {
-	if len(f.pending) == 0 {
+	if f.idle() {
+		f.noteCheckpoint() // The reports since the seal are answered too.
+	}
+	if f.sealed.empty() {
 		f.settleLogs()
 		f.settled = f.appendToken(nil, keyspace)
 	}
@@ -309,7 +325,7 @@ func (f *follower) settle(keyspace string) {
 	}
 }
 
-// settleLogs advances the position of each log in the resume token, except for the logs of stranded versions.
+// settleLogs makes sealedAt the position of the resume token, except in the logs of stranded versions.
 func (f *follower) settleLogs() {
 	var held []uint64
 	for _, stranded := range f.stranded {
@@ -319,9 +335,15 @@ func (f *follower) settleLogs() {
 			}
 		}
 	}
-	for id, l := range f.logs {
-		if !slices.Contains(held, id) {
-			l.settled = l.at
+	for i := range f.sealedAt.logs {
+		position := &f.sealedAt.logs[i]
+		l := f.logs[position.id]
+		if l == nil {
+			continue // The node has left the ring since the seal.
 		}
+		if slices.Contains(held, position.id) {
+			position.at = min(position.at, l.settled)
+		}
+		l.settled = position.at
 	}
 }

@@ -87,3 +87,85 @@ func TestFollowerWhoseAbsentNodesBecomeAQuorum(t *testing.T) {
 		}
 	}
 }
+
+// logFollower follows one log, in which each change has its position as its version.
+type logFollower struct {
+	follower
+	t *testing.T
+}
+
+func newLogFollower(t *testing.T) *logFollower {
+	f := &logFollower{t: t}
+	f.wall = time.Now
+	ring := &followedRing{epoch: 1, disks: map[uint64]diskRole{1: diskStays}, quorum: 1}
+	f.follow(ring, map[uint64]coord.ChangesPage{1: {Next: 1}})
+	f.settle("shop")
+	return f
+}
+
+func (f *logFollower) report(key string, at uint64) {
+	change := coord.KeyChange{Key: key, Version: coord.Ballot{Timestamp: int64(at)}, At: at}
+	f.read(1, &coord.ChangesPage{Changes: []coord.KeyChange{change}, Next: at}, func(string) bool { return true },
+		time.Now())
+}
+
+func (f *logFollower) expectToken(want uint64) {
+	f.t.Helper()
+	f.settle("shop")
+	resumed, err := resume(f.token, "shop")
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	if got := resumed.logs[1].at; got != want {
+		f.t.Errorf("the token is at %d, want %d", got, want)
+	}
+}
+
+func TestFollowerTokenPassesOnlyTheSealedReports(t *testing.T) {
+	f := newLogFollower(t)
+	f.report("a", 2)
+	f.seal()
+	f.report("a", 3)
+	f.expectToken(1)
+
+	f.found(&f.sealed, "a", &coord.Head{Timestamp: 2}, time.Now())
+	f.expectToken(2)
+
+	f.seal()
+	f.found(&f.sealed, "a", &coord.Head{Timestamp: 3}, time.Now())
+	f.expectToken(3)
+}
+
+func TestFollowerTokenStaysBeforeAStrandedKeyThatIsReadAgain(t *testing.T) {
+	f := newLogFollower(t)
+	f.report("a", 2)
+	f.seal()
+	f.strand("a", f.sealed.keys["a"], []uint64{1})
+	f.found(&f.sealed, "a", &coord.Head{}, time.Now())
+	f.expectToken(1)
+
+	f.retryStranded(time.Now())
+	f.expectToken(1)
+
+	f.found(&f.sealed, "a", &coord.Head{Timestamp: 2}, time.Now())
+	f.expectToken(2)
+}
+
+// The log reports the end of the lock only after a backlog.
+func TestFollowerTokenPassesALockThatANewReadFindsGone(t *testing.T) {
+	f := newLogFollower(t)
+	f.report("a", 2)
+	f.seal()
+	cached := finishedRead{began: time.Now().Add(-time.Second)}
+	cached.Version.Head = coord.Head{Timestamp: 2, Lock: new(coord.Lock)}
+	f.found(&f.sealed, "a", &cached.Version.Head, time.Now())
+	f.expectToken(1)
+
+	f.markLocked("a", time.Now())
+	f.seal()
+	if cached.covers(f.sealed.keys["a"]) {
+		t.Error("the read that has found the lock is used again")
+	}
+	f.found(&f.sealed, "a", &coord.Head{Timestamp: 9}, time.Now())
+	f.expectToken(2)
+}

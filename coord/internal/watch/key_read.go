@@ -19,8 +19,17 @@ type keyRead struct {
 	tries   int          // tries counts the successive reads that have failed, or have missed the version least.
 	running bool
 	protocol.Transfer
+	err error
+	// last is the result of the last read, or nil if that has failed. It stays while the next read runs, because the
+	// reads of a busy key may follow each other so closely that a slow watch never finds the key between two.
+	last *finishedRead
+}
+
+// finishedRead is the result of a successful read of a key. It never changes.
+type finishedRead struct {
+	protocol.Transfer
+	began    time.Time
 	encoding *coord.Encoding // encoding belongs to the version that was read, and is nil unless that is a collection.
-	err      error
 }
 
 // covers reports whether the finished read is recent enough for the change that the nodes have reported (pending).
@@ -28,7 +37,10 @@ type keyRead struct {
 // A reported version may never be found: the reporting node may have dropped or lost it, be down, or no longer be a
 // replica. So a read that has tried all replicas is enough too, but only for reports from before the read. The same or
 // a lower version may reach the replicas after the read, and is then reported again.
-func (l *keyRead) covers(pending pendingKey) bool {
+func (l *finishedRead) covers(pending pendingKey) bool {
+	if pending.rereads && l.began.Before(pending.reported) {
+		return false
+	}
 	return l.Version.Ballot().Compare(pending.least) >= 0 ||
 		(l.Complete && l.began.After(pending.reported))
 }
@@ -39,6 +51,8 @@ type readResult struct {
 	encoding *coord.Encoding
 	// unheard names the replicas that have not responded, if the read has missed the reported version.
 	unheard []string
+	// failed is set, instead of the other fields, if the last read has failed or has missed a reported version.
+	failed bool
 }
 
 // overtaken reports whether a value that a read has found live has since reached its expiry by the coordinator's clock.
@@ -52,24 +66,26 @@ func includes(found *coord.Head, reported coord.Ballot, wall func() time.Time) b
 	return found.Ballot().Compare(reported) >= 0 && !overtaken(found, wall)
 }
 
-// newest returns the result of the last read of a key, if that read is recent enough (keyRead.covers) and did not
+// newest returns the result of the last read of a key, if that read is recent enough (see covers) and did not
 // begin before the watch did: the client may have seen newer versions than an earlier read. Otherwise newest starts
 // a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
 func (f *feed) newest(w *watch, key string, pending pendingKey) (found readResult, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]
-	if l != nil && !l.running && !l.began.IsZero() && l.err == nil && !l.began.Before(w.began) &&
-		l.covers(pending) && !overtaken(&l.Version.Head, f.hub.wall) {
+	if l != nil && l.answers(w, pending) {
 		defer f.mu.Unlock()
+		last := l.last
 		w.lastKey = key
-		w.lastVersion = l.Version.Head
+		w.lastVersion = last.Version.Head
 		w.repeats = 0
-		found = readResult{version: l.Version, encoding: l.encoding}
-		if l.missed(pending.least) {
-			found.unheard = l.Unheard
+		found = readResult{version: last.Version, encoding: last.encoding}
+		if last.Version.Ballot().Compare(pending.least) < 0 {
+			found.unheard = last.Unheard
 		}
 		return found, true
 	}
+	failed := l != nil && l.tries > 0
+
 	// Only the end of a read frees a key's entry, so a key gets none while no read can begin: the watch may leave.
 	if f.reading < maxReading {
 		l = f.readOf(key)
@@ -83,7 +99,14 @@ func (f *feed) newest(w *watch, key string, pending pendingKey) (found readResul
 	if begun {
 		l.start()
 	}
-	return readResult{}, false
+	return readResult{failed: failed}, false
+}
+
+// answers reports whether a watch can use the last read for a pending key. The caller holds feed.mu.
+func (l *keyRead) answers(w *watch, pending pendingKey) bool {
+	last := l.last
+	return last != nil && !last.began.Before(w.began) && last.covers(pending) &&
+		!overtaken(&last.Version.Head, l.feed.hub.wall)
 }
 
 // readOf returns the running or cached read of a key, or else a read that has not begun. The caller holds mu.
@@ -170,9 +193,12 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 		l.Version.Value = nil
 	}
 	l.running = false
-	l.encoding = nil
-	if l.Version.Type != coord.TypeString {
-		l.encoding = new(coord.Encoding)
+	l.last = nil
+	if l.err == nil {
+		l.last = &finishedRead{Transfer: l.Transfer, began: l.began}
+		if l.Version.Type != coord.TypeString {
+			l.last.encoding = new(coord.Encoding)
+		}
 	}
 	f.reading--
 	f.finished = append(f.finished, l)

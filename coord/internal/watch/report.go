@@ -30,7 +30,7 @@ func (f *feed) report(c *coord.KeyChange) bool {
 			switch {
 			case w.lastKey == c.Key && includes(&w.lastVersion, c.Version, f.hub.wall) && w.repeats < minWindow:
 				w.repeats++
-			case cached:
+			case cached, w.behind.Load(): // A read for a watch that is behind would be evicted before its turn.
 				w.signal()
 			case len(w.wake) == 0: // The feed reads no keys for a watch that has not reacted to its last signal.
 				awaited = true

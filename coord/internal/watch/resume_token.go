@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
@@ -24,24 +23,44 @@ func diskKey(uuid string) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
+// checkpoint is how far a watch had read the logs at one time. It is the content of a resume token.
+type checkpoint struct {
+	epoch uint64
+	logs  []logPosition
+}
+
+// logPosition is a checkpoint's copy of a followedLog.
+type logPosition struct {
+	id, at uint64
+	done   bool
+}
+
+// noteCheckpoint sets sealedAt to how far the logs have been read.
+func (f *follower) noteCheckpoint() {
+	logs := f.sealedAt.logs[:0]
+	for id, l := range f.logs {
+		// With a quorum of 1, a joining node may hold the only copy of a version that the watch has missed. The token
+		// omits that node's log, so that a resumed watch lists all keys again once the node has joined (see follow).
+		if !f.alone || !l.joining {
+			logs = append(logs, logPosition{id: id, at: l.at, done: l.done})
+		}
+	}
+	f.sealedAt = checkpoint{epoch: f.epoch, logs: logs}
+}
+
+// appendToken appends the resume token for sealedAt.
 func (f *follower) appendToken(dst []byte, keyspace string) []byte {
-	dst = append(slices.Grow(dst, 20*(1+len(f.logs))), tokenFormat) // A header or a log takes about 20 bytes at most.
+	logs := f.sealedAt.logs
+	dst = append(slices.Grow(dst, 20*(1+len(logs))), tokenFormat) // A header or a log takes about 20 bytes at most.
 	if f.keyspace == 0 {
 		f.keyspace = diskKey(keyspace)
 	}
 	dst = binary.BigEndian.AppendUint64(dst, f.keyspace)
-	dst = binary.AppendUvarint(dst, f.epoch)
-	logs := f.logs
-	// With a quorum of 1, a joining node may hold the only copy of a version that the watch has missed. The token omits
-	// that node's change log, so that a resumed watch lists all keys again once the node has joined (follower.follow).
-	if f.alone {
-		logs = maps.Clone(logs)
-		maps.DeleteFunc(logs, func(_ uint64, l *followedLog) bool { return l.joining })
-	}
+	dst = binary.AppendUvarint(dst, f.sealedAt.epoch)
 	dst = binary.AppendUvarint(dst, uint64(len(logs)))
-	for id, l := range logs {
-		dst = binary.BigEndian.AppendUint64(dst, id)
-		dst = binary.AppendUvarint(dst, l.settled)
+	for _, l := range logs {
+		dst = binary.BigEndian.AppendUint64(dst, l.id)
+		dst = binary.AppendUvarint(dst, l.at)
 		done := byte(0)
 		if l.done {
 			done = 1

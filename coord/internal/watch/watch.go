@@ -20,8 +20,11 @@ const (
 	watchRetry = 50 * time.Millisecond
 	// watchComplete is how soon a watch tries again to reach a node's change log or to resolve a transaction's lock.
 	watchComplete = time.Second
-	// maxPending limits the changed keys that a watch has yet to read. Further changes stay in the nodes' change logs.
-	maxPending = 4096
+	// fullBatch is the number of keys from which a batch takes no further page of a log. Those changes stay in the log.
+	// It exceeds two pages of a listing, so that a resync leaves room for changes.
+	fullBatch = 2*cluster.ChangesPage + 1
+	// maxStranded limits the keys that a watch sets aside (see follower.strand).
+	maxStranded = 4096
 	// updateBytes is the size of keys and values at which a message to the watching client is full and is sent.
 	updateBytes = 1 << 20
 )
@@ -37,6 +40,7 @@ type watch struct {
 	feed     *feed
 	wake     chan struct{} // wake (capacity 1) makes the watch take another step.
 	audience *audience
+	behind   atomic.Bool // behind is set while changes stay in the logs, because the next batch is full.
 
 	// feed.mu guards the next four fields.
 	// lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
@@ -45,7 +49,8 @@ type watch struct {
 	repeats     int  // repeats counts those reports.
 	queued      bool // queued is set while the watch is in feed.queue.
 
-	encodings map[string]*coord.Encoding // encodings belong to the collections of the next message.
+	unsent      coord.WatchUpdate // unsent has the keys of the next message, and their encodings.
+	unsentBytes int               // unsentBytes is the size of those keys and their values.
 
 	follower   *follower
 	view       *cluster.View            // view contains the nodes whose change logs are read.
@@ -135,7 +140,7 @@ func (w *watch) run(ctx context.Context) error {
 			return err
 		}
 		switch {
-		case len(w.follower.pending) > 0 || w.listing:
+		case !w.follower.idle() || w.listing:
 			soon.Reset(watchRetry)
 		case w.due || w.incomplete || len(w.unread) > 0 || len(w.follower.locked) > 0:
 			soon.Reset(watchComplete)
@@ -168,6 +173,10 @@ func (w *watch) step(ctx context.Context) error {
 	if err := w.follow(ctx); err != nil {
 		return err
 	}
+	// The listing comes first, because busy writers could fill every batch.
+	if err := w.list(ctx); err != nil {
+		return err
+	}
 	switch err := w.read(ctx); {
 	case errors.Is(err, coord.ErrChangesForgotten):
 		if err := w.resync(); err != nil {
@@ -175,9 +184,6 @@ func (w *watch) step(ctx context.Context) error {
 		}
 		return w.follow(ctx)
 	case err != nil:
-		return err
-	}
-	if err := w.list(ctx); err != nil {
 		return err
 	}
 	return w.update()
@@ -263,33 +269,35 @@ func (w *watch) follow(ctx context.Context) error {
 	}
 }
 
-// read passes new entries of the nodes' change logs to follower.read, until maxPending keys wait to be read.
+// read passes new entries of the nodes' change logs to follower.read, until the next batch is full. The logs take
+// turns, so that each position advances, and so that the replicas' reports of one change share a read of the key.
 func (w *watch) read(ctx context.Context) error {
+	f := w.follower
 	w.unread = nil
-	for id, l := range w.follower.logs {
-		for len(w.follower.pending) < maxPending {
-			page, err := w.feed.read(ctx, w, id, l.at)
-			if errors.Is(err, coord.ErrChangesForgotten) {
-				return err
-			}
-			if err != nil {
-				w.unread = append(w.unread, id)
-			}
-			if err != nil || page.Next == 0 {
-				break // The node is unreachable, or its change log has no new entries.
-			}
-			w.follower.read(id, &page, w.wants, time.Now())
-			if !page.More {
-				break
+	turns := f.logsInTurn()
+	for len(turns) > 0 && len(f.next.keys) < fullBatch {
+		id := turns[0]
+		turns = turns[1:]
+		page, err := w.feed.read(ctx, w, id, f.logs[id].at)
+		switch {
+		case errors.Is(err, coord.ErrChangesForgotten):
+			return err
+		case err != nil:
+			w.unread = append(w.unread, id)
+		case page.Next != 0: // Otherwise the log has no new entries.
+			f.read(id, &page, w.wants, time.Now())
+			if page.More {
+				turns = append(turns, id)
 			}
 		}
 	}
+	w.behind.Store(len(turns) > 0)
 	return ctx.Err()
 }
 
 // list queues the next page of existing keys to be read and sent, while the watch is sending all keys.
 func (w *watch) list(ctx context.Context) error {
-	if !w.listing || w.listed || len(w.follower.pending) > maxPending/2 {
+	if !w.listing || w.listed || len(w.follower.next.keys) >= cluster.ChangesPage {
 		return nil
 	}
 	w.scheduleListing()
@@ -327,31 +335,15 @@ func (w *watch) scheduleListing() {
 // update sends the client the changed keys that were read since the last message.
 func (w *watch) update() error {
 	f := w.follower
-	var keys []coord.KeyVersion
-	size := 0
-	for key, pending := range f.pending {
-		read, send := w.take(key, pending)
-		if !send {
-			continue
-		}
-		found := read.version
-		keys = append(keys, coord.KeyVersion{Key: key, Version: found})
-		if read.encoding != nil {
-			if w.encodings == nil {
-				w.encodings = map[string]*coord.Encoding{}
-			}
-			w.encodings[key] = read.encoding
-		}
-		if found.Stripped {
-			w.hub.expiries.Add(1)
-		}
-		size += len(key) + len(found.Value)
-		if size >= updateBytes {
-			if err := w.emit(keys); err != nil {
-				return err
-			}
-			keys = nil
-			size = 0
+	f.seal()
+	if err := w.takeAll(&f.sealed); err != nil {
+		return err
+	}
+	// Reads for the next batch compete with those for the sealed one, and can evict their results from the feed.
+	// But keys that cannot be read must hold back only the token, and not the changes of other keys.
+	if f.sealed.stalled() {
+		if err := w.takeAll(&f.next); err != nil {
+			return err
 		}
 	}
 
@@ -359,26 +351,61 @@ func (w *watch) update() error {
 	// that it has not received.
 	f.settle(w.keyspace)
 	overdue := w.followLocks()
-	if w.listing && w.listed && len(f.pending) == 0 && f.token != nil {
+	if f.sealed.empty() && (!f.next.empty() || w.behind.Load()) {
+		w.signal() // No read is running whose end would begin the next batch.
+	}
+
+	if w.listing && w.listed && !f.awaitsListed() && f.token != nil {
 		// The end of the list of all keys is sent even without keys, so that the client forgets deleted keys.
-		if err := w.emit(keys); err != nil {
+		if err := w.emit(); err != nil {
 			return err
 		}
-		keys = nil
 		w.listing = false
 		w.due = true
 	}
-	if len(keys) > 0 {
-		if err := w.emit(keys); err != nil {
+	if len(w.unsent.Keys) > 0 {
+		if err := w.emit(); err != nil {
 			return err
 		}
 	}
 
-	if !w.due || len(f.pending) > 0 || overdue || !w.current() {
+	if !w.due || !f.idle() || overdue || !w.current() {
 		return nil
 	}
 	w.due = false
-	return w.emit(nil)
+	return w.emit()
+}
+
+// takeAll adds the keys of a batch whose reads have ended to the next message, and sends each message that is full.
+func (w *watch) takeAll(b *batch) error {
+	for key, pending := range b.keys {
+		if _, sealed := w.follower.sealed.keys[key]; sealed && b != &w.follower.sealed {
+			continue // The key's earlier reports come first.
+		}
+		read, send := w.take(b, key, pending)
+		if !send {
+			continue
+		}
+
+		w.unsent.Keys = append(w.unsent.Keys, coord.KeyVersion{Key: key, Version: read.version})
+		if read.encoding != nil {
+			if w.unsent.Encodings == nil {
+				w.unsent.Encodings = map[string]*coord.Encoding{}
+			}
+			w.unsent.Encodings[key] = read.encoding
+		}
+		if read.version.Stripped {
+			w.hub.expiries.Add(1)
+		}
+
+		w.unsentBytes += len(key) + len(read.version.Value)
+		if w.unsentBytes >= updateBytes {
+			if err := w.emit(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // current reports whether the watch has read all changes of its keys that were committed more than coord.WatchLag ago.
@@ -406,9 +433,12 @@ func hearsHalf(members []*cluster.Peer) bool {
 
 // take passes the read of a pending key to the follower, if the read has ended. It reports whether the client must get
 // the result.
-func (w *watch) take(key string, pending pendingKey) (_ readResult, send bool) {
+func (w *watch) take(b *batch, key string, pending pendingKey) (_ readResult, send bool) {
 	read, ok := w.feed.newest(w, key, pending)
 	if !ok {
+		if read.failed {
+			b.markFailed(key)
+		}
 		return readResult{}, false
 	}
 
@@ -419,12 +449,13 @@ func (w *watch) take(key string, pending pendingKey) (_ readResult, send bool) {
 		}
 	}
 	if len(unheard) > 0 {
-		stranded := w.follower.strand(key, unheard)
+		stranded := w.follower.strand(key, pending, unheard)
 		if !stranded {
+			b.markFailed(key)
 			return readResult{}, false
 		}
 	}
-	return read, w.follower.found(key, &read.version.Head, time.Now())
+	return read, w.follower.found(b, key, &read.version.Head, time.Now())
 }
 
 // followLocks starts to resolve the transaction locks that the watch has found, and retries at an interval. overdue is
@@ -434,15 +465,22 @@ func (w *watch) followLocks() (overdue bool) {
 		if time.Since(l.followed) >= watchComplete {
 			l.followed = time.Now()
 			w.hub.locks.Follow(w.req.Tenant, key, l.id)
+			// The logs report the end of the lock only after all earlier changes. The token must not wait for those.
+			if w.behind.Load() {
+				w.follower.markLocked(key, l.followed)
+			}
 		}
 		overdue = overdue || time.Since(l.found) > watchComplete
 	}
 	return overdue
 }
 
-func (w *watch) emit(keys []coord.KeyVersion) error {
-	u := coord.WatchUpdate{Keys: keys, Encodings: w.encodings, Resync: w.listing}
-	w.encodings = nil
+// emit sends the next message, which may have no keys.
+func (w *watch) emit() error {
+	u := w.unsent
+	w.unsent = coord.WatchUpdate{}
+	w.unsentBytes = 0
+	u.Resync = w.listing
 	if !w.listing {
 		u.Token = append([]byte{}, w.follower.token...)
 	}
