@@ -4,12 +4,16 @@
 // the id. So a check at the request's arrival is not enough: the engine asks the context's Guard each time it has
 // turned the id into a tenant, before it reads or writes anything of that tenant.
 //
+// A request with several steps, such as a scan or a wait for a lease, must also stay in one tenant, even if its caller
+// may reach both. A Pin ensures that. Work that outlives a request, or serves several, has a Keyspace as its Guard.
+//
 // The command "make test PART=guard" tests this package.
 package guard
 
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -45,6 +49,31 @@ type Keyspace string
 func (k Keyspace) Check(t *coord.Tenant) error {
 	if t.Keyspace != string(k) {
 		return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, t.ID)
+	}
+	return nil
+}
+
+// Pin is the Guard of a request for one tenant. It keeps the request in the keyspace that it has reached first.
+// A Pin must not be copied.
+type Pin struct {
+	Caller Guard // Caller, unless nil, must permit each step too.
+
+	first atomic.Pointer[coord.Tenant]
+}
+
+// Pinned returns a context that has a new Pin in addition to its Guard.
+func Pinned(ctx context.Context) context.Context { return With(ctx, &Pin{Caller: Of(ctx)}) }
+
+// Check fails as Caller does, or with coord.ErrTenantNotFound if the first tenant's id now belongs to another.
+func (p *Pin) Check(t *coord.Tenant) error {
+	if p.Caller != nil {
+		if err := p.Caller.Check(t); err != nil {
+			return err
+		}
+	}
+	p.first.CompareAndSwap(nil, t)
+	if first := p.first.Load(); first.ID == t.ID {
+		return Keyspace(first.Keyspace).Check(t)
 	}
 	return nil
 }

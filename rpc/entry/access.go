@@ -301,7 +301,7 @@ func (g *Gate) ServeOperator(ctx context.Context, r OperatorRequest, handle func
 		return failure
 	}
 
-	ctx = &callContext{ctx, call}
+	ctx = new(call.newContext(ctx))
 	if caller == nil {
 		handle(ctx) // There is no token that could become invalid.
 		return nil

@@ -44,10 +44,16 @@ type Call struct {
 	writeLogged   bool   // writeLogged is set once an operation has passed the result to Options.Writes.
 }
 
-// callContext carries a Call and its guard. Unlike context.WithValue, it costs a request no allocation.
+// callContext carries a Call and its guard. Unlike context.WithValue, it can be a part of the Call.
 type callContext struct {
 	context.Context
-	call *Call
+	call  *Call
+	guard guard.Guard // guard is nil if the request may reach every tenant.
+}
+
+// newContext returns the context in which a request is handled. Method and Caller must be set.
+func (c *Call) newContext(parent context.Context) callContext {
+	return callContext{parent, c, c.guard()}
 }
 
 // Value implements context.Context.
@@ -56,7 +62,7 @@ func (c *callContext) Value(key any) any {
 	case callKey{}:
 		return c.call
 	case guard.Key{}:
-		return c.call.guard()
+		return c.guard
 	}
 	return c.Context.Value(key)
 }
@@ -173,7 +179,7 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 		}
 	}
 
-	c.ctx = callContext{ctx, c}
+	c.ctx = c.newContext(ctx)
 	return g.handleInTime(&c.ctx, c, handle)
 }
 

@@ -38,9 +38,18 @@ func (g grantGuard) Check(t *coord.Tenant) error {
 	return roleGuard(g).Check(t)
 }
 
-// guard returns the guard of a request, or nil if requests need no token. The guard does not refer to the Call,
-// which may be reused.
+// guard returns a new guard for a request, or nil if it needs none. The guard does not refer to the Call, which may be
+// reused.
 func (c *Call) guard() guard.Guard {
+	if access := c.Method.access; access == accessTenant || access == accessWholeTenant {
+		// A scan, a flush or a wait must not continue in a later tenant with the same id, even if no token forbids it.
+		return &guard.Pin{Caller: c.tokenGuard()}
+	}
+	return c.tokenGuard()
+}
+
+// tokenGuard returns the guard of the request's token, or nil if requests need no token.
+func (c *Call) tokenGuard() guard.Guard {
 	m := c.Method
 	switch {
 	case c.Caller == nil:

@@ -59,7 +59,7 @@ func (o *Operation) list(l *Listing) (err error) {
 
 	// The engine may keep the context for late replies, when the Operation already serves another caller.
 	call := &Call{Method: ListKeys, Caller: o.Caller}
-	call.ctx = callContext{ctx, call}
+	call.ctx = call.newContext(ctx)
 	page, next, err := g.Listings.ShortPage(&call.ctx, l.Range, l.PageSize)
 	bytes := listing.Bytes(&page)
 	o.Omitted = errors.Is(err, listing.ErrNotShort) || bytes > stream.PageBytes

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
@@ -45,7 +46,7 @@ func (g *Gate) newLeaseService() *lease.Service {
 		Watch: func(ctx context.Context, r coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 			return g.engine().Watch(ctx, r, send)
 		},
-		Update: g.updateInternal, Resume: resume, NewHolder: RandomID,
+		Update: g.updateInternal, Keyspace: g.keyspaceOf, Resume: resume, NewHolder: RandomID,
 		Traffic: g.Traffic, Limiter: g.limiter, ReadTimeout: g.opts.ReadTimeout, WriteTimeout: g.opts.WriteTimeout,
 	})
 }
@@ -81,6 +82,17 @@ func resume(ctx context.Context) error {
 	call := CallOf(ctx)
 	call.Began = time.Now()
 	return call.Caller.StillValid()
+}
+
+// keyspaceOf returns the keyspace of the tenant that the request in ctx reaches under an id.
+func (g *Gate) keyspaceOf(ctx context.Context, id string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, g.opts.ReadTimeout)
+	defer cancel()
+	tenant, err := g.engine().Tenants.Cached(ctx, id, 0)
+	if err != nil {
+		return "", err
+	}
+	return tenant.Keyspace, guard.Of(ctx).Check(tenant)
 }
 
 // readInternal reads an internal key from a quorum, within the tenant's limits.

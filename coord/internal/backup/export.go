@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
@@ -76,6 +77,7 @@ func checkCluster(v *cluster.View, id string) error {
 // A minority of each key's replicas may be missing. The export of a snapshot fails with coord.ErrNotInSnapshot if
 // more replicas were missing from the start, and with coord.ErrSnapshotLost if too many have lost the snapshot since.
 func (s *Service) Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error {
+	ctx = guard.Pinned(ctx) // A locked key is read by the tenant's id, after a wait in which the id may be reused.
 	from, err := s.reader(ctx, &req)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
@@ -28,6 +29,7 @@ func (s *Service) Import(
 		return result, err
 	}
 	defer s.cluster.InFlight.End()
+	ctx = guard.Pinned(ctx) // No window may go to a later tenant with the same id.
 	written := slices.DeleteFunc(slices.Clone(versions), unwritten)
 	result.Kept = int64(len(versions) - len(written))
 	for window := range slices.Chunk(written, offerWindow) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/panics"
@@ -60,7 +61,8 @@ func newFeed(h *Hub, tenant, keyspace string) *feed {
 		audiences: audiences{byPrefix: map[string]*audience{}, lengths: map[int]int{}},
 		announced: map[string]*announced{}, tails: map[uint64]*tail{}, reads: map[string]*keyRead{},
 	}
-	f.ctx, f.stop = context.WithCancel(h.life)
+	// Keys are read by the tenant's id, which a later tenant may have by then.
+	f.ctx, f.stop = context.WithCancel(guard.With(h.life, guard.Keyspace(keyspace)))
 	return f
 }
 

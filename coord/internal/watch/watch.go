@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
@@ -72,6 +73,7 @@ type watch struct {
 // Watch sends the newest state of each key that changes, until ctx ends, send fails, or the tenant
 // is deleted. Each change is sent at least once, usually after a few milliseconds.
 func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+	ctx = guard.Pinned(ctx) // The watch ends with its tenant, even if a later tenant has the id by the next step.
 	_, tenant, err := h.cluster.Tenants.Await(ctx, req.Tenant, time.Time{})
 	if err != nil {
 		return err
@@ -203,9 +205,6 @@ func (w *watch) follow(ctx context.Context) error {
 		v, tenant, err := w.hub.cluster.Tenants.Await(ctx, w.req.Tenant, time.Time{})
 		if err != nil {
 			return err
-		}
-		if tenant.Keyspace != w.keyspace {
-			return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, w.req.Tenant)
 		}
 		if v == w.view && !(w.incomplete && time.Since(w.checked) > watchComplete) {
 			return nil

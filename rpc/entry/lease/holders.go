@@ -39,13 +39,19 @@ func (s *Service) Follow(ctx context.Context, tenant, name string, send func(coo
 		if err != nil {
 			return err
 		}
+		keyspace, err := s.opts.Keyspace(ctx, tenant)
+		if err != nil {
+			return err
+		}
 		free, err := s.reserve(tenant)
 		if err != nil {
 			return err
 		}
 		defer free()
-		return s.hub.Follow(ctx, leasewait.ID{Tenant: tenant, Name: name}, first, func(l coord.LeaseState) error {
-			// The followers of a lease share one observer, which reads from whichever tenant has the id now.
+
+		id := leasewait.ID{Tenant: tenant, Keyspace: keyspace, Name: name}
+		return s.hub.Follow(ctx, id, first, func(l coord.LeaseState) error {
+			// The followers of a lease share one observer, which knows nothing of their tokens.
 			if err := s.opts.Permit(ctx, tenant, name, false); err != nil {
 				return err
 			}
@@ -73,8 +79,13 @@ func (s *Service) await(
 	ctx context.Context, r *Request, holder string, attempt func(context.Context) (Lease, error),
 ) (_ Lease, failure error) {
 	arrived := time.Now()
+	keyspace, err := s.opts.Keyspace(ctx, r.Tenant)
+	if err != nil {
+		return Lease{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err}
+	}
+
 	since := arrived.Add(-time.Duration(r.WaitedMs) * time.Millisecond)
-	place, behind := s.hub.Join(leasewait.ID{Tenant: r.Tenant, Name: r.Name}, holder, since)
+	place, behind := s.hub.Join(leasewait.ID{Tenant: r.Tenant, Keyspace: keyspace, Name: r.Name}, holder, since)
 	defer func() {
 		if r.WaitsAgain && errors.Is(failure, ErrHeld) {
 			place.Keep()

@@ -25,6 +25,8 @@ type Options struct {
 	// StartUpdate and Watch call the engine without limits, for the reads that all waiters of a lease share.
 	StartUpdate func(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
 	Watch       func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
+	// Keyspace returns the keyspace of the tenant that a request reaches, and obeys the guard of the context.
+	Keyspace func(ctx context.Context, tenant string) (string, error)
 	// Resume is called after each wait of a request, and fails if the caller has lost its access meanwhile.
 	Resume func(context.Context) error
 	// NewHolder returns a unique name for a holder.

@@ -52,6 +52,7 @@ func (e *register) service() *Service {
 			<-ctx.Done()
 			return ctx.Err()
 		},
+		Keyspace:  func(_ context.Context, tenant string) (string, error) { return tenant, nil },
 		Resume:    func(context.Context) error { return e.denied },
 		NewHolder: func() string { return "new" },
 		Traffic:   e, Limiter: limit.New(limit.Options{}), ReadTimeout: time.Second, WriteTimeout: time.Second,

@@ -15,11 +15,12 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// ID identifies a lease.
-type ID struct{ Tenant, Name string }
+// ID identifies a lease. Keyspace tells apart the tenants that have had the same id, which must not share a room.
+type ID struct{ Tenant, Keyspace, Name string }
 
 // Source is where a Hub learns of leases.
 type Source struct {
@@ -104,7 +105,7 @@ func (h *Hub) enter(id ID) *room {
 	r := h.rooms[id]
 	if r == nil || r.ctx.Err() != nil {
 		r = &room{hub: h, id: id, changed: make(chan struct{}), kept: map[string]*Place{}}
-		r.ctx, r.end = context.WithCancelCause(context.Background())
+		r.ctx, r.end = context.WithCancelCause(guard.With(context.Background(), guard.Keyspace(id.Keyspace)))
 		h.rooms[id] = r
 	}
 	r.members++
