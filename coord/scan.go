@@ -258,7 +258,7 @@ type ScanItem struct {
 	// Dead is how long the node has held the record as a tombstone, an expired value or a lease that has run out.
 	// Only FindGarbage sets Dead.
 	Dead time.Duration
-	// Decided is set for a value with an expiry, in a listing by name, if a read would report no Call.Undecided.
+	// Decided is set for a value with an expiry, in a listing, if a read would report no Call.Undecided.
 	Decided bool
 	// Lease is set if the key stores a lease that was not released.
 	Lease *LeaseState

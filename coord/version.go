@@ -54,7 +54,8 @@ type Head struct {
 	Tombstone bool
 	Type      ValueType // Type is TypeString for a tombstone.
 	// Stripped is set if a replica has dropped the bytes of this expired value (see Replica.Strip).
-	// Stripped describes one copy, and is no part of the version's identity.
+	// Stripped describes one copy, and is no part of the version's identity. Nor does it make the expiry final: another
+	// replica may hold an extension (see Call.Undecided).
 	Stripped bool
 	// Expires is when the value ends, in nanoseconds since 1970, or 0 for no expiry. The expiry is part of the
 	// version, so that all replicas agree.

@@ -82,7 +82,7 @@ func (n *Node) newListingPage(req *coord.ListRequest) *listingPage {
 
 // describe is the pageBuilder.refine of a listing.
 func (b *listingPage) describe(item *coord.ScanItem, rec *record) (listed bool) {
-	if b.byName && item.Head.Expires != 0 { // A read consults the promises too (see readerPool.finish).
+	if item.Head.Expires != 0 { // A read consults the promises too (see readerPool.finish).
 		_, _, undecided := b.promises.report(&item.Position, &item.Head)
 		item.Decided = undecided == 0
 	}

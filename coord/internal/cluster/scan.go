@@ -110,6 +110,8 @@ type FoundKey struct {
 	Size       int32 // Size is the length of the value of Newest, and is valid if Sized is set.
 	Sized      bool
 	EndsFolder bool // EndsFolder is set if any node may have left out the further keys of this key's folder.
+
+	deciders uint64 // deciders has bit i set if Holders[i] reports coord.ScanItem.Decided.
 }
 
 // MergeScans merges the responses to one scan by token (see MergeInOrder).
@@ -167,6 +169,7 @@ func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 	order := item.Head.Compare(&k.Newest)
 	if order > 0 {
 		k.Holders = k.Holders[:0]
+		k.deciders = 0
 	}
 	if order > 0 || (order == 0 && item.Sized && !item.Head.Stripped) {
 		k.Size = item.Size
@@ -180,6 +183,9 @@ func (k *FoundKey) Add(item *coord.ScanItem, p *Peer) {
 	}
 	if order >= 0 {
 		k.Decided = item.Decided && (k.Decided || len(k.Holders) == 0)
+		if item.Decided {
+			k.deciders |= 1 << len(k.Holders)
+		}
 		k.Holders = append(k.Holders, p)
 	}
 }
@@ -191,6 +197,21 @@ func (k *FoundKey) Committed(v *View, t *coord.Tenant) bool {
 	var where Placement
 	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
 	return where.IsMajority(k.Holders) && where.IsNextMajority(k.Holders)
+}
+
+// DecidedByQuorum reports whether a quorum holds the newest version, and knows of no unfinished change of the key.
+// A read of that quorum would trust the version's expiry, so the warnings of further replicas do not matter.
+func (k *FoundKey) DecidedByQuorum(v *View, t *coord.Tenant) bool {
+	deciders := make([]*Peer, 0, protocol.MaxTargets)
+	for i, p := range k.Holders {
+		if k.deciders&(1<<i) != 0 {
+			deciders = append(deciders, p)
+		}
+	}
+
+	var where Placement
+	v.Place(&where, t.Keyspace, k.Token, t.ReplicationFactor)
+	return where.IsMajority(deciders) && where.IsNextMajority(deciders)
 }
 
 // Lacking reports whether any of the peers lacks the newest version of the key, or did not respond.

@@ -179,6 +179,7 @@ type scanResult struct {
 
 // scanOnce merges one scan of the nodes, and reads at quorum the keys whose state the responses leave open.
 func (l *listing) scanOnce(ctx context.Context, scan coord.ListRequest) (scanResult, error) {
+	began := l.cluster.Clock.Wall()
 	responses, err := l.members.Page(ctx, l.folders.narrow(scan))
 	if err != nil {
 		return scanResult{}, err
@@ -191,7 +192,7 @@ func (l *listing) scanOnce(ctx context.Context, scan coord.ListRequest) (scanRes
 	}
 	found = l.folders.dropRedundant(found, provesFolder)
 
-	unsettled, end := l.unsettled(found, now)
+	unsettled, end := l.unsettled(found, began, now)
 	if end < len(found) { // The remaining keys are not read now, so a later scan must find them again.
 		next = &found[end-1].Position
 		found = found[:end]
@@ -285,12 +286,30 @@ func (l *listing) committed(key *cluster.FoundKey) bool {
 }
 
 // needsRead reports whether the key must be read at quorum before the page lists or omits the key.
-func (l *listing) needsRead(key *cluster.FoundKey, now time.Time) bool {
+// The scan has run between the times began and now.
+func (l *listing) needsRead(key *cluster.FoundKey, began, now time.Time) bool {
 	if l.undecided(key) {
 		return !l.Undecided // A request with Undecided lists such a key whatever its outcome.
 	}
-	// A scan does not show an unfinished update that extends the lifetime (see "Expiry" in package protocol).
-	return key.Newest.Expired(now) && !key.Newest.Stripped
+	if !key.Newest.Expired(now) {
+		return false
+	}
+
+	// An update may have extended the lifetime (see "Expiry" in package protocol). Head.Stripped does not rule that
+	// out, because the extension may lie on a minority, however long ago it was proposed.
+	if !key.Newest.Expired(began) {
+		return true // The update may have begun after the nodes have responded.
+	}
+	return !l.decided(key)
+}
+
+// decided is key.DecidedByQuorum for a committed key, but needs no search of the ring if all its holders agree.
+//
+// A node that has restarted warns of all older versions. If the other replicas are a quorum, a read might not ask that
+// node, and so would not end the warning. Otherwise the read does end it, by a round of Paxos. So a restart costs each
+// key at most one read.
+func (l *listing) decided(key *cluster.FoundKey) bool {
+	return key.Decided || key.DecidedByQuorum(l.view, l.tenant)
 }
 
 // maxUnsettled limits the quorum reads that follow one scan.
@@ -298,14 +317,14 @@ const maxUnsettled = 512
 
 // unsettled returns the keys in found[:end] that need a quorum read. The keys from end on are left to a later scan,
 // because they would need too many reads, or probably do not fit into the page.
-func (l *listing) unsettled(found []cluster.FoundKey, now time.Time) (keys []*cluster.FoundKey, end int) {
+func (l *listing) unsettled(found []cluster.FoundKey, began, now time.Time) (keys []*cluster.FoundKey, end int) {
 	live := 0
 	for i := range found {
 		key := &found[i]
 		if !l.selects(key) {
 			continue
 		}
-		if l.needsRead(key, now) {
+		if l.needsRead(key, began, now) {
 			if len(keys) == maxUnsettled || live > l.room {
 				return keys, i
 			}

@@ -287,30 +287,31 @@ func (n noProposals) Do(call *coord.Call) {
 	n.Replica.Do(call)
 }
 
+// renewOnlyOnN3 removes the expiry of the key "k" through the second coordinator, which crashes. Only n3 stores that.
+func renewOnlyOnN3(c *cluster.Cluster) {
+	n1 := c.Node("n1")
+	n2 := c.Node("n2")
+	n1.Intercept(noProposals{n1.Store()})
+	n2.Intercept(noProposals{n2.Store()})
+	_, err := c.Coordinators[1].Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+		Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("renewed")}, nil
+		},
+	})
+	expectOutcome(c, err, coord.InDoubt)
+	c.Coordinators[1].Crash()
+	time.Sleep(time.Second) // A repeated proposal may still be on its way, and must be refused too.
+	n1.Intercept(n1.Store())
+	n2.Intercept(n2.Store())
+}
+
 // A renewal has reached only n3, which the watch cannot reach. Once the watch has sent the expiry, the renewal is void.
 var expiryOutlivesFailedRenewal = scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 	n1 := c.Node("n1")
-	n2 := c.Node("n2")
 	n3 := c.Node("n3")
-	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
-		Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), TTL: 20 * time.Second, Level: coord.All,
-	})
-	c.Must(err)
+	putExpiring(c, "k")
 	c.Coordinators[0].Route(n3).Set(cluster.Rejected)
-	renew := sync.OnceFunc(func() {
-		n1.Intercept(noProposals{n1.Store()})
-		n2.Intercept(noProposals{n2.Store()})
-		_, err := c.Coordinators[1].Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
-			Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
-				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("renewed")}, nil
-			},
-		})
-		expectOutcome(c, err, coord.InDoubt)
-		c.Coordinators[1].Crash()
-		time.Sleep(time.Second) // A repeated proposal may still be on its way, and must be refused too.
-		n1.Intercept(n1.Store())
-		n2.Intercept(n2.Store())
-	})
+	renew := sync.OnceFunc(func() { renewOnlyOnN3(c) })
 	watchUntil(c, nil, "the expiry arrives", func(u coord.WatchUpdate) bool {
 		renew()
 		return len(u.Keys) > 0 && u.Keys[0].Version.Stripped

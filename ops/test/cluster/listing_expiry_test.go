@@ -1,0 +1,114 @@
+package cluster_test
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+)
+
+// putExpiring writes a value to all replicas, which expires after 20 s.
+func putExpiring(c *cluster.Cluster, key string) {
+	_, err := c.Engine().KV.Write(c.Context(), coord.WriteRequest{
+		Tenant: cluster.Tenant, Key: key, Value: []byte("v"), TTL: 20 * time.Second, Level: coord.All,
+	})
+	c.Must(err)
+}
+
+func awaitStripped(c *cluster.Cluster, key string, nodes ...*cluster.Node) {
+	for _, n := range nodes {
+		c.Until(key+" is stripped on "+n.ID, func() bool { return n.Head(key).Stripped })
+	}
+}
+
+// listingOrders has the first cursor of a listing in each order.
+func listingOrders() map[string]*coord.Cursor {
+	return map[string]*coord.Cursor{"by name": nil, "by token": new(coord.Cursor)}
+}
+
+// expectEmptyListing lists the keys with the prefix "k", of which there must be none.
+func expectEmptyListing(c *cluster.Cluster, after *coord.Cursor) {
+	for more := true; more; more = after != nil {
+		e := c.Engine()
+		req := coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "k", After: after, Limit: 100}
+		page, err := e.KV.Keys(c.Context(), req, e.Transactions)
+		c.Must(err)
+		expect(c, "listed keys", len(page.Keys), 0)
+		after = page.Next
+	}
+}
+
+// A renewal has reached only n3, and the other nodes have dropped the expired value's bytes. Once a listing without n3
+// has omitted the key, the renewal is void.
+func TestListing_SettlesRenewalOfAStrippedValue(t *testing.T) {
+	for order, first := range listingOrders() {
+		t.Run(order, scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+			route := c.Coordinators[0].Route(c.Node("n3"))
+			putExpiring(c, "k")
+			route.Set(cluster.Rejected)
+			renewOnlyOnN3(c)
+			awaitStripped(c, "k", c.Node("n1"), c.Node("n2"))
+			expectEmptyListing(c, first)
+
+			route.Set(cluster.Up)
+			c.Node("n1").Crash()
+			time.Sleep(time.Second)
+			expect(c, "value after the listing", c.Get("k"), "")
+		}}.run)
+	}
+}
+
+// callsForK is a wrapper for Intercept. It counts the calls for keys with the prefix "k".
+type callsForK struct {
+	coord.Replica
+	calls *atomic.Int64
+}
+
+func (n callsForK) Do(call *coord.Call) {
+	if strings.HasPrefix(call.Key, "k") {
+		n.calls.Add(1)
+	}
+	n.Replica.Do(call)
+}
+
+// A node that has restarted cannot tell for which keys it has made promises.
+func TestListing_ReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
+	for order, first := range listingOrders() {
+		for restarts := range 4 {
+			name := fmt.Sprintf("%s, %d restarts", order, restarts)
+			t.Run(name, scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+				for i := range 30 {
+					putExpiring(c, fmt.Sprint("k", i))
+				}
+				awaitStripped(c, "k29", c.Nodes()...)
+				_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+					Tenant: cluster.Tenant, Key: "promised", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+						return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
+					},
+				})
+				c.Must(err)
+				time.Sleep(time.Second)
+				for _, n := range c.Nodes()[:restarts] {
+					n.Restart()
+				}
+				time.Sleep(10 * time.Second)
+
+				var calls atomic.Int64
+				for _, n := range c.Nodes() {
+					n.Intercept(callsForK{n.Store(), &calls})
+				}
+				expectEmptyListing(c, first)
+				time.Sleep(time.Second)
+				expect(c, "the first listing reads keys", calls.Swap(0) > 0, restarts >= 2)
+				for range 3 {
+					expectEmptyListing(c, first)
+				}
+				expect(c, "calls of later listings", calls.Load(), 0)
+			}}.run)
+		}
+	}
+}
