@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"iter"
 	"slices"
 	"time"
 
@@ -9,7 +10,9 @@ import (
 
 // batch is a set of keys that a watch must read. The zero batch is empty.
 type batch struct {
-	keys   map[string]pendingKey
+	keys map[string]pendingKey
+	// order has the keys, oldest first. It may also have keys that were removed.
+	order  []string
 	listed bool // listed is set if some of the keys are from the listing of a resync.
 }
 
@@ -18,14 +21,44 @@ func (b *batch) add(key string, reports pendingKey) {
 	if b.keys == nil {
 		b.keys = map[string]pendingKey{}
 	}
-	b.keys[key] = b.keys[key].with(reports)
+	earlier, known := b.keys[key]
+	if !known {
+		b.order = append(b.order, key)
+	}
+	b.keys[key] = earlier.with(reports)
 }
 
 // remove forgets a key, whose reports a read has answered.
 func (b *batch) remove(key string) {
 	delete(b.keys, key)
 	if b.empty() {
+		b.order = nil
 		b.listed = false
+	}
+}
+
+// oldest yields the keys, oldest first, until the caller has left limit of them waiting. Keys whose read has failed do
+// not count. The caller may remove keys meanwhile, but must add none.
+func (b *batch) oldest(limit int) iter.Seq2[string, pendingKey] {
+	return func(yield func(string, pendingKey) bool) {
+		rest := b.order
+		kept := rest[:0]
+		waiting := 0
+		for more := true; more && len(rest) > 0 && waiting < limit; rest = rest[1:] {
+			key := rest[0]
+			if pending, ok := b.keys[key]; ok {
+				more = yield(key, pending)
+			}
+			if pending, ok := b.keys[key]; ok {
+				kept = append(kept, key)
+				if !pending.failed {
+					waiting++
+				}
+			}
+		}
+		if !b.empty() {
+			b.order = append(kept, rest...)
+		}
 	}
 }
 

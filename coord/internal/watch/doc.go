@@ -11,7 +11,7 @@
 // may have a gap, the watch lists all keys again (a resync).
 //
 // A watch that is behind reads the keys in batches, and its token advances with each batch (see follower). A resync
-// gets a part of each batch, and ends when its own keys have been sent.
+// gets most of the reads, and ends when its own keys have been sent.
 //
 // A reported version may never be committed, or be dropped again, as after a refused insert. A read that has tried all
 // replicas then ends the search. A node that is down does not hold the watch up (see follower.strand).

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -45,6 +46,8 @@ func (f *follower) noteCheckpoint() {
 			logs = append(logs, logPosition{id: id, at: l.at, done: l.done})
 		}
 	}
+	// A token that differs from the last one must mean progress, so the order of the map must not show.
+	slices.SortFunc(logs, func(a, b logPosition) int { return cmp.Compare(a.id, b.id) })
 	f.sealedAt = checkpoint{epoch: f.epoch, logs: logs}
 }
 

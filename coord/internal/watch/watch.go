@@ -24,6 +24,9 @@ const (
 	// fullBatch is the number of keys from which a batch takes no further page of a log. Those changes stay in the log.
 	// It exceeds two pages of a listing, so that a resync leaves room for changes.
 	fullBatch = 2*cluster.ChangesPage + 1
+	// listedPerChange is how many listed keys a resync reads for each changed key, if both kinds wait. Busy writers add
+	// keys to those that remain to be listed, so a resync with a small share might never end.
+	listedPerChange = 8
 	// maxStranded limits the keys that a watch sets aside (see follower.strand).
 	maxStranded = 4096
 	// updateBytes is the size of keys and values at which a message to the watching client is full and is sent.
@@ -41,7 +44,7 @@ type watch struct {
 	feed     *feed
 	wake     chan struct{} // wake (capacity 1) makes the watch take another step.
 	audience *audience
-	behind   atomic.Bool // behind is set while changes stay in the logs, because the next batch is full.
+	behind   atomic.Bool // behind is set while changes stay in the logs, because the next batch has no room.
 
 	// feed.mu guards the next four fields.
 	// lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
@@ -65,6 +68,7 @@ type watch struct {
 	listing  bool          // listing is set while the existing keys are being sent.
 	after    *coord.Cursor // The sending of all existing keys continues after this position.
 	listed   bool          // listed is set once the listing of all existing keys has reached the last key.
+	credit   int           // credit is the number of listed keys, less listedPerChange for each change among them.
 	listAt   time.Time     // listAt is when the tenant's rate permits the next page, or zero if that was not asked yet.
 	inResync bool          // inResync is set until the client has been told that all existing keys were sent.
 	due      bool          // due is set if the client must get a message, even without keys, once the watch catches up.
@@ -105,6 +109,7 @@ func (w *watch) restart(fromNow bool) {
 	w.listing = !fromNow
 	w.after = nil
 	w.listed = false
+	w.credit = 0
 }
 
 // resync restarts a watch that has missed changes, so that all existing keys are sent again. If the watch is still
@@ -268,13 +273,13 @@ func (w *watch) follow(ctx context.Context) error {
 	}
 }
 
-// read passes new entries of the nodes' change logs to follower.read, until the next batch is full. The logs take
+// read passes new entries of the nodes' change logs to follower.read, while the next batch has room. The logs take
 // turns, so that each position advances, and so that the replicas' reports of one change share a read of the key.
 func (w *watch) read(ctx context.Context) error {
 	f := w.follower
 	w.unread = nil
 	turns := f.logsInTurn()
-	for len(turns) > 0 && len(f.next.keys) < fullBatch {
+	for len(turns) > 0 && w.hasRoom() {
 		id := turns[0]
 		turns = turns[1:]
 		page, err := w.feed.read(ctx, w, id, f.logs[id].at)
@@ -284,7 +289,11 @@ func (w *watch) read(ctx context.Context) error {
 		case err != nil:
 			w.unread = append(w.unread, id)
 		case page.Next != 0: // Otherwise the log has no new entries.
+			before := len(f.next.keys)
 			f.read(id, &page, w.wants, time.Now())
+			if w.yieldsToListing() {
+				w.credit -= listedPerChange * (len(f.next.keys) - before)
+			}
 			if page.More {
 				turns = append(turns, id)
 			}
@@ -292,6 +301,16 @@ func (w *watch) read(ctx context.Context) error {
 	}
 	w.behind.Store(len(turns) > 0)
 	return ctx.Err()
+}
+
+// hasRoom reports whether the next batch can take another page of a log.
+func (w *watch) hasRoom() bool {
+	return len(w.follower.next.keys) < fullBatch && (w.credit >= 0 || !w.yieldsToListing())
+}
+
+// yieldsToListing reports whether reads of changed keys would delay those of listed keys.
+func (w *watch) yieldsToListing() bool {
+	return w.follower.awaitsListed() && !w.follower.sealed.stalled()
 }
 
 // list queues the next page of existing keys to be read and sent, while the watch is sending all keys.
@@ -314,6 +333,7 @@ func (w *watch) list(ctx context.Context) error {
 	for _, key := range page.Keys {
 		w.follower.markListed(key, time.Now())
 	}
+	w.credit += len(page.Keys)
 	w.after = page.Next
 	w.listed = page.Next == nil
 	return nil
@@ -377,7 +397,7 @@ func (w *watch) update() error {
 
 // takeAll adds the keys of a batch whose reads have ended to the next message, and sends each message that is full.
 func (w *watch) takeAll(b *batch) error {
-	for key, pending := range b.keys {
+	for key, pending := range b.oldest(maxReading) { // No more reads could run, and each step looks at all of these.
 		if _, sealed := w.follower.sealed.keys[key]; sealed && b != &w.follower.sealed {
 			continue // The key's earlier reports come first.
 		}
