@@ -44,7 +44,7 @@ func expectEmptyListing(c *cluster.Cluster, after *coord.Cursor) {
 
 // A renewal has reached only n3, and the other nodes have dropped the expired value's bytes. Once a listing without n3
 // has omitted the key, the renewal is void.
-func TestListing_SettlesRenewalOfAStrippedValue(t *testing.T) {
+func TestKV_ListingSettlesRenewalOfAStrippedValue(t *testing.T) {
 	for order, first := range listingOrders() {
 		t.Run(order, scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
 			route := c.Coordinators[0].Route(c.Node("n3"))
@@ -76,7 +76,7 @@ func (n callsForK) Do(call *coord.Call) {
 }
 
 // A node that has restarted cannot tell for which keys it has made promises.
-func TestListing_ReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
+func TestKV_ListingReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
 	for order, first := range listingOrders() {
 		for restarts := range 4 {
 			name := fmt.Sprintf("%s, %d restarts", order, restarts)
@@ -86,7 +86,7 @@ func TestListing_ReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
 				}
 				awaitStripped(c, "k29", c.Nodes()...)
 				_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
-					Tenant: cluster.Tenant, Key: "promised", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+					Tenant: cluster.Tenant, Key: "other", Update: func(coord.State, time.Time) (coord.Mutation, any) {
 						return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
 					},
 				})
