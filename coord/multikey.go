@@ -19,9 +19,9 @@ const (
 	MaxRoundKeys = 64
 	// MinPromiseHold and MaxPromiseHold limit the Call.Hold of a multi-key round, after which its promise is overdue.
 	MinPromiseHold = 250 * time.Millisecond
-	MaxPromiseHold = 2 * time.Second
-	// MaxRecoveryHold replaces MaxPromiseHold for a recovery, which may have to send large values.
-	MaxRecoveryHold = MessageLifetime
+	MaxPromiseHold = MessageLifetime
+	// LongPromiseHold is exceeded only with very slow disks, and by a recovery that sends large values.
+	LongPromiseHold = 2 * time.Second
 )
 
 // FitsRound reports whether a key of a transaction's multi-key round may have a value of that many bytes, before or

@@ -153,7 +153,7 @@ func (m *MultiKeyPromises) want(call *coord.Call, key *coord.Position, now time.
 		clear(m.wanted) // Most entries are long over. A writer that still waits comes back.
 	}
 	kept := coord.Position{Token: key.Token, Keyspace: strings.Clone(key.Keyspace), Key: strings.Clone(key.Key)}
-	m.wanted[kept] = now + max(wantedFor, min(call.Hold, coord.MaxPromiseHold))
+	m.wanted[kept] = now + max(wantedFor, min(call.Hold, coord.LongPromiseHold))
 }
 
 // RefuseUntil makes Prepare reject the rounds of transactions until a running time.
@@ -343,18 +343,13 @@ func (m *MultiKeyPromises) Store(call *coord.Call, keys []Key, now time.Duration
 
 // promise makes the promise for a call's round, in place of the promises that the round has taken over.
 func (m *MultiKeyPromises) promise(call *coord.Call, replaced []*MultiKeyPromise, now time.Duration, disk Disk) {
-	longest := coord.MaxPromiseHold
-	if call.Round.Recovers {
-		longest = coord.MaxRecoveryHold
-	}
-
 	// The call's strings may be part of a larger buffer, and the promise outlives the call.
 	p := &MultiKeyPromise{
 		Ballot:   call.Version.Ballot(),
 		Epoch:    call.Epoch,
 		first:    call.Round.First,
 		recovers: call.Round.Recovers,
-		due:      now + min(call.Hold, longest),
+		due:      now + min(call.Hold, coord.MaxPromiseHold),
 	}
 	p.Keyspace = strings.Clone(call.Keyspace)
 	p.Keys = make([]coord.RoundKey, len(call.Round.Keys))

@@ -30,7 +30,7 @@ const maxBatchOperations = 4096
 
 const (
 	// maxHold limits coord.Call.Hold, the time for which a node reserves a key for one operation.
-	maxHold = coord.MaxRecoveryHold
+	maxHold = coord.MaxPromiseHold
 	// maxCallTime is the longest timeout of an operation, and the timeout of an operation without a deadline.
 	maxCallTime = 30 * time.Second
 	// maxUnaryTime is the timeout of each unary call.

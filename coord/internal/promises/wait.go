@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// maxWait lets the youngest promise become overdue, and leaves time for its recovery.
-	maxWait = coord.MaxPromiseHold + time.Second
+	// maxWait lets the youngest promise become overdue, and leaves time for its recovery. For the rare promise that
+	// lasts longer, the callers try again.
+	maxWait = coord.LongPromiseHold + time.Second
 	// Most promises end within two round trips, so the first pause between two polls is short.
 	firstPoll = 2 * time.Millisecond
 	maxPoll   = 100 * time.Millisecond

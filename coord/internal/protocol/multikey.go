@@ -100,7 +100,7 @@ func (m *MultiKey) Prepare(
 // Start implements Machine.
 func (m *MultiKey) Start(now Instant, fx *Effects) {
 	m.roundTrip = expectedRoundTrip(m.durableTrip, now, m.deadline)
-	m.hold = min(max(firstTimeoutTrips*m.roundTrip, coord.MinPromiseHold), coord.MaxPromiseHold)
+	m.hold = min(max(firstTimeoutTrips*m.roundTrip, coord.MinPromiseHold), m.longestHold())
 	if m.recovery.running {
 		m.beginRecoveryRound(now, fx)
 		return
@@ -126,6 +126,12 @@ func (m *MultiKey) Start(now Instant, fx *Effects) {
 	m.resumeAt = now.Add(m.roundTrip)
 	m.round.timesOut = now.Add(min(m.hold, time.Duration(m.deadline-now)/4)) // Most of the time is left for locks.
 	m.askForPromises(fx)
+}
+
+// longestHold limits the hold of a round without large values. With very slow disks, it must still cover the calls of
+// a live round.
+func (m *MultiKey) longestHold() time.Duration {
+	return max(coord.LongPromiseHold, holdTrips*m.roundTrip)
 }
 
 // shareReplicas reports whether some keys can be a part of the operation's round.

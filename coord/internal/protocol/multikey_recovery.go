@@ -71,7 +71,7 @@ func (m *MultiKey) noteFetched(now Instant) {
 
 // sendTime estimates how long the fetched values need to reach all replicas, if these share one link.
 func (m *MultiKey) sendTime() time.Duration {
-	return min(time.Duration(m.rf)*m.recovery.fetchTime, coord.MaxRecoveryHold)
+	return min(time.Duration(m.rf)*m.recovery.fetchTime, coord.MaxPromiseHold)
 }
 
 // beginRecoveryRound asks all replicas for a promise, because the promise that is in the way may be on a minority.
@@ -205,7 +205,7 @@ func (m *MultiKey) proposeFound(now Instant, fx *Effects) {
 
 // proposeLarge proposes values that were fetched, under promises that last until the values have arrived.
 func (m *MultiKey) proposeLarge(proposal []coord.RoundKey, now Instant, fx *Effects) {
-	hold := min(m.sendTime()+coord.MaxPromiseHold, time.Duration(m.deadline-now))
+	hold := min(m.sendTime()+m.longestHold(), time.Duration(m.deadline-now))
 	endsEarly := now.Add(m.sendTime()) > m.round.renewAt
 	if endsEarly && m.hold < hold {
 		m.hold = hold
@@ -235,7 +235,7 @@ func (m *MultiKey) completeValue(k int) bool {
 
 // fetch asks for the value of the key number k, unless the recovery already waits for a value.
 func (m *MultiKey) fetch(k int, now Instant, fx *Effects) {
-	m.hold = coord.MaxPromiseHold // Large values may be slow, and other recoveries should not interrupt the next round.
+	m.hold = m.longestHold() // Large values may be slow, and other recoveries should not interrupt the next round.
 	m.stage = keysFetching
 	m.resumeAt = max(m.round.renewAt, now.Add(m.roundTrip))
 	if !m.recovery.fetching {
@@ -249,6 +249,9 @@ func (m *MultiKey) fetch(k int, now Instant, fx *Effects) {
 // fetchReply processes the response to a fetch of this round, or of an earlier one.
 func (m *MultiKey) fetchReply(resp *Response, now Instant, fx *Effects) {
 	recovery := &m.recovery
+	if resp.Key != recovery.fetch.Key {
+		return // A slow fetch was sent twice, and the recovery has gone on after the first response.
+	}
 	recovery.fetching = false
 	if resp.Err == nil {
 		if recovery.values == nil {
@@ -358,11 +361,11 @@ func (m *MultiKey) resumeRecovery(now Instant, fx *Effects) {
 		m.recoveryPromised(now, fx)
 	case m.stage == keysPreparing && prepares.contested():
 		m.loseRecoveryRound(prepares, now, fx)
-	case m.stage == keysFetching && now < m.recovery.fetchBegan.Add(coord.MaxPromiseHold):
+	case m.stage == keysFetching && now < m.recovery.fetchBegan.Add(m.longestHold()):
 		m.beginRecoveryRound(now, fx) // A new round renews the promises, and the fetch goes on.
 	default:
 		// Messages were lost or replicas are slow. With a fixed timeout, slow replicas could never finish a round.
-		m.hold = min(2*m.hold, coord.MaxPromiseHold)
+		m.hold = min(2*m.hold, m.longestHold())
 		m.recovery.fetching = false
 		m.beginRecoveryRound(now, fx)
 	}

@@ -57,6 +57,9 @@
 // round is decided, because the round has promised the key. So the invariant is that a transaction relies on an expiry
 // only if a read has reported it before the transaction's last check began.
 //
+// That orders the transactions which see one value on either side of its expiry. It does not order the expiries of
+// different keys: for an undecided round, a value stays live while one that was due later has expired for others.
+//
 // # Ranges and leases
 //
 // The collect and the check scan each range (package rangescan). There are no range locks: a key that appears after the

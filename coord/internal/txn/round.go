@@ -146,6 +146,8 @@ func (g *group) runRound() error {
 	case result.Obstacle != coord.PathOneRound:
 		g.tracePhase(phase, began, obstacleError(result.Obstacle))
 		return g.handleObstacle(d, &result)
+	default:
+		g.leaveClaimsToEnd() // No function has had an outcome, perhaps because the members were too late.
 	}
 	return nil
 }
@@ -240,6 +242,10 @@ func (g *group) awaitTurn(busy *key) error {
 	g.markDelayed()
 	if busy != nil {
 		g.contested.put(busy.name, true)
+	}
+	g.dropLateMembers()
+	if len(g.members) == 0 {
+		return nil
 	}
 
 	if err := g.pollKeys(); err != nil || g.blocker() != 0 {

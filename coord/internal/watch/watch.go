@@ -399,7 +399,8 @@ func (w *watch) update() error {
 func (w *watch) takeAll(b *batch) error {
 	for key, pending := range b.oldest(maxReading) { // No more reads could run, and each step looks at all of these.
 		if _, sealed := w.follower.sealed.keys[key]; sealed && b != &w.follower.sealed {
-			continue // The key's earlier reports come first.
+			b.markFailed(key) // Its read has failed in the sealed batch, so it must not keep other keys waiting here.
+			continue          // The key's earlier reports come first.
 		}
 		read, send := w.take(b, key, pending)
 		if !send {

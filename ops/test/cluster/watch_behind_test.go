@@ -160,3 +160,40 @@ func (d delayedCaller) Done(call *coord.Call) {
 	call.Caller = d.caller
 	time.AfterFunc(20*time.Millisecond, func() { d.caller.Done(call) })
 }
+
+// unreadable is a wrapper for Intercept that fails all calls on the keys with a prefix.
+type unreadable struct {
+	coord.Replica
+	prefix string
+}
+
+func (n unreadable) Do(call *coord.Call) {
+	if strings.HasPrefix(call.Key, n.prefix) {
+		call.Finish(coord.ErrReplicaRejected)
+		return
+	}
+	n.Replica.Do(call)
+}
+
+// The keys that cannot be read change again, and so wait in both batches. They outnumber the reads that may run.
+func TestWatch_SendsAKeyBehindManyThatCannotBeRead(t *testing.T) {
+	scenario{quietly, func(c *cluster.Cluster) {
+		token := currentToken(c)
+		broken := c.Fill("broken/", 300, "v")
+		for _, n := range c.Nodes() {
+			n.Intercept(unreadable{n.Store(), "broken/"})
+		}
+
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		writer.Go(func() {
+			time.Sleep(time.Second)
+			for _, key := range broken {
+				writeOnlyTo(c, c.Node("n1"), key, "again")
+			}
+			time.Sleep(time.Second)
+			c.Put("healthy", "v")
+		})
+		watchUntil(c, token, "the healthy key arrives", func(u coord.WatchUpdate) bool { return len(u.Keys) > 0 })
+	}}.run(t)
+}

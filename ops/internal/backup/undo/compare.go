@@ -195,9 +195,10 @@ func (c *comparison) addWithTarget(key string, from, to *merge.Content, h *histo
 		d.Reason = fmt.Sprintf(changedSinceBy, sinceBackup)
 	}
 
-	// A value may have returned by chance, as a counter's does. An absent key has nothing to check.
+	// A value may have returned by chance, as a counter's does. An absent key has nothing to check, unless the subject
+	// has deleted what another writer had put there.
 	switch later := cmp.Or(v.overwriter, sinceBackup); {
-	case !target.Live:
+	case !target.Live && !v.endsBad:
 	case later != nil:
 		d.LaterWriter = later.String()
 	case v.unexplained:

@@ -146,6 +146,8 @@ type verdict struct {
 	proven bool
 	// overwriter is a good write after the subject's first one, or nil.
 	overwriter *write
+	// endsBad is set if the key's last write is the subject's, so that it has replaced that of any overwriter.
+	endsBad bool
 	// transactions has those of the subject's writes to the key.
 	transactions []transactionID
 
@@ -199,6 +201,7 @@ func (h *history) judge(from, to *merge.Content, fromMoment, toMoment time.Time)
 	v.unexplained = h.strangers.besides(base)
 	bad := since[first]
 	v.overwriter = overwriter(since, bad)
+	v.endsBad = since[len(since)-1].bad
 	aboutTarget := doubtAboutTarget(since[:first])
 	if v.target == nil && from.GetUndecided() && h.find(base) == nil {
 		aboutTarget = failedRequest

@@ -167,6 +167,7 @@ func TestUndo_KeyThatHasItsTargetIsNoConflict(t *testing.T) {
 	oldAgain := wroteAt(45, "old")
 	goodAgain := wroteAt(45, "good")
 	finished := wroteAt(45, "")
+	flushed := wroteAt(50, "")
 	app := func(h backuptest.Held) request { return by("app", h) }
 	deploy := by("deploy", bad)
 	versionless := func(h backuptest.Held) request { return app(h).with(`"version":""`) }
@@ -175,6 +176,7 @@ func TestUndo_KeyThatHasItsTargetIsNoConflict(t *testing.T) {
 	for name, c := range map[string]subjectCase{
 		"finished job":        {held{none, finished}, log{deploy, app(finished)}, "none "},
 		"collected tombstone": {held{none, none}, log{deploy, app(finished)}, "none "},
+		"good write deleted":  {held{none, flushed}, log{deploy, app(goodAgain), by("deploy", flushed)}, named},
 		"counter":             {held{old, oldAgain}, log{deploy, app(oldAgain)}, named},
 		"target in between":   {held{old, good, goodAgain}, log{app(good), deploy, app(goodAgain)}, named},
 		"without a version":   {held{old, oldAgain}, log{deploy, versionless(oldAgain)}, named},

@@ -26,7 +26,7 @@ func (r *recording) leavePromise(node coord.Replica, keyspace string, timestamp 
 		done := make(caller, 1)
 		node.Do(&coord.Call{
 			Kind: kind, Keyspace: keyspace, Key: round.Keys[0].Key, Token: round.Keys[0].Token, Epoch: epoch,
-			Version: coord.Version{Head: ballot}, Round: round, Hold: coord.MaxPromiseHold, Caller: done,
+			Version: coord.Version{Head: ballot}, Round: round, Hold: coord.LongPromiseHold, Caller: done,
 		})
 		must.Succeed(r.T, (<-done).Err)
 	}
