@@ -234,7 +234,7 @@ func TestSetTenantLimits(t *testing.T) {
 // engine. They copy no values: the request refers to the memory that gRPC has
 // received. An operation of a stream needs one for its names and value together.
 const (
-	unaryAllocations     = 10
+	unaryAllocations     = 11
 	pipelinedAllocations = 1
 )
 

@@ -200,8 +200,8 @@ func (s *script) SetTenantLimits(_ context.Context, id string, change coord.Limi
 func (s *script) SetTenant(_ context.Context, id string, _ coord.SettingsChange) (coord.Tenant, error) {
 	return s.setLimits(id, coord.LimitsChange{})
 }
-func (s *script) Cached(context.Context, string, uint64) (*coord.Tenant, error) {
-	return nil, nil
+func (s *script) Cached(_ context.Context, id string, _ uint64) (*coord.Tenant, error) {
+	return &coord.Tenant{ID: id, Keyspace: id}, nil
 }
 func (s *script) KnownTenant(id string) (coord.Tenant, bool) {
 	if s.limits == nil {

@@ -114,7 +114,7 @@ func (o *operation) awaitRecovery(ctx context.Context) error {
 		case ctx.Err() == nil:
 		case transfers:
 			o.mu.Unlock()
-			o.x.workers.Go(func() { _ = o.awaitRecovery(context.Background()) }) // Recoveries counts a failure.
+			o.x.workers.Go(o.finishRecovery)
 			return cluster.AbandonError(ctx)
 		default:
 			o.step(func() { o.multiKey.Cancel(cluster.AbandonError(ctx), &o.fx) })
@@ -125,6 +125,12 @@ func (o *operation) awaitRecovery(ctx context.Context) error {
 	o.mu.Unlock()
 	o.leaveRound()
 	return err
+}
+
+// finishRecovery waits for a recovery whose caller has left. Recoveries counts a failure.
+func (o *operation) finishRecovery() {
+	defer panics.Handle(o.x.cluster.ReportPanic)
+	_ = o.awaitRecovery(context.Background())
 }
 
 // followDeadline adopts the deadline of a multi-key operation, which moves during a transfer. The caller holds mu.

@@ -89,7 +89,9 @@ func (n *simReplica) decideRound(call *simCall) {
 		keys := make([]acceptor.Key, len(call.multi.keys))
 		for i, k := range call.multi.keys {
 			held := &n.data[k.index].version
-			keys[i] = acceptor.Key{Position: k.position, Held: &held.Head, Size: len(held.Value), Mark: n.lowWaterMark(k)}
+			keys[i] = acceptor.Key{
+				Position: k.position, Held: &held.Head, Size: len(held.Value), Mark: n.lowWaterMark(k),
+			}
 		}
 		if call.kind == coord.CallPrepareKeys {
 			call.err = n.prepareKeys(call, content, keys)

@@ -150,7 +150,8 @@ var readBypassesHolderBesideRound = scenario{
 		for _, r := range explain(c, "x").Replicas {
 			ids = append(ids, r.Node.ID)
 		}
-		accepter, silent := c.Node(ids[0]), c.Node(ids[1])
+		accepter := c.Node(ids[0])
+		silent := c.Node(ids[1])
 		round := abandonRound(c, ids[0], ids[2], ids[3])
 		round.acceptDeletion(accepter.ID)
 		time.Sleep(time.Millisecond)

@@ -161,13 +161,13 @@ func (d delayedCaller) Done(call *coord.Call) {
 	time.AfterFunc(20*time.Millisecond, func() { d.caller.Done(call) })
 }
 
-// unreadable is a wrapper for Intercept that fails all calls on the keys with a prefix.
-type unreadable struct {
+// brokenKeys is a wrapper for Intercept that fails all calls on the keys with a prefix.
+type brokenKeys struct {
 	coord.Replica
 	prefix string
 }
 
-func (n unreadable) Do(call *coord.Call) {
+func (n brokenKeys) Do(call *coord.Call) {
 	if strings.HasPrefix(call.Key, n.prefix) {
 		call.Finish(coord.ErrReplicaRejected)
 		return
@@ -181,7 +181,7 @@ func TestWatch_SendsAKeyBehindManyThatCannotBeRead(t *testing.T) {
 		token := currentToken(c)
 		broken := c.Fill("broken/", 300, "v")
 		for _, n := range c.Nodes() {
-			n.Intercept(unreadable{n.Store(), "broken/"})
+			n.Intercept(brokenKeys{n.Store(), "broken/"})
 		}
 
 		var writer sync.WaitGroup

@@ -210,7 +210,18 @@ func (e *engine) parts() (*entry.Engine, *realengine.Coordinator) {
 	p.Transactions = e
 	p.Keys = e.Keys
 	p.Watch = e.Watch
+	p.Tenants = oneTenant{p.Tenants, e.tenant}
 	return p, e.Coordinator
+}
+
+// oneTenant loads the same tenant for every id.
+type oneTenant struct {
+	entry.Tenants
+	id string
+}
+
+func (o oneTenant) Cached(ctx context.Context, _ string, minEpoch uint64) (*coord.Tenant, error) {
+	return o.Tenants.Cached(ctx, o.id, minEpoch)
 }
 
 // newGate returns a gate and an administrative API on an engine.
