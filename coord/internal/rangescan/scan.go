@@ -81,10 +81,16 @@ func (s *Span) Confirms(earlier *Span) bool {
 }
 
 // ExpiredSince reports whether a value that an earlier scan has found live has expired. s must confirm that scan.
-func (s *Span) ExpiredSince(earlier *Span) bool {
-	return !slices.EqualFunc(s.written(), earlier.written(), func(e, before *coord.Entry) bool {
-		return e.Exists || !before.Exists
-	})
+func (s *Span) ExpiredSince(earlier *Span) bool { return s.live() < earlier.live() }
+
+// live counts the entries that have a value.
+func (s *Span) live() (count int) {
+	for _, e := range s.Entries {
+		if e.Exists {
+			count++
+		}
+	}
+	return count
 }
 
 // written leaves out the names that were only ever locked. Tombstones count, or a key could come and go unseen.

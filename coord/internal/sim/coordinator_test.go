@@ -231,6 +231,9 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 	if targets := len(a.replicaPlan().Targets); targets > 0 && op.done == nil && s.strikes(faultPartialWrite) {
 		a.reaches = a.peers[s.IntN(targets)].Replica.(*simLink).n
 	}
+	if op.done == nil {
+		a.passPromises()
+	}
 	var attempt coord.AttemptID
 	binary.BigEndian.PutUint64(attempt[:], uint64(a.serial))
 	idempotencyKey := op.idempotencyKey

@@ -43,7 +43,7 @@ var plantedBugs = []plantedBug{
 	{mutant.ReadAtOne, "a quorum read asks one replica", ""},
 	{mutant.RespondBeforeWriteBack, "a read responds before its write-back", ""},
 	{mutant.NoWriteBack, "a read writes nothing back", ""},
-	{mutant.HigherIsHolder, "a read counts a replica with a higher version as a holder", ""},
+	{mutant.HigherIsHolder, "a read counts a replica with a higher version as a holder", "minorities"},
 	{mutant.RepairRestamped, "a repair gives the version a new timestamp", ""},
 	{mutant.RepairAsWrite, "a repair may be rejected for its timestamp", "brokenClocks"},
 	{mutant.AssignAfterSend, "the version is assigned after the fan-out", ""},
@@ -134,6 +134,7 @@ var directions = map[string]func(*swarm, dice){
 	"locks":                 locks,
 	"leases":                leases,
 	"losses":                losses,
+	"minorities":            minorities,
 	"resizes":               resizes,
 	"restarts":              restarts,
 	"returns":               returns,
@@ -170,6 +171,19 @@ func roundsWithRestarts(w *swarm, d dice) {
 	rounds(w, d)
 	w.on[faultNodeCrash] = true
 	w.every[faultNodeCrash] = time.Second
+}
+
+// minorities leaves writes on single replicas of five, while updates run and responses come late.
+func minorities(w *swarm, d dice) {
+	updates(w, d)
+	w.tenants = []int{5}
+	w.nodes = 5
+	w.updates = 0.3
+	w.reads = 0.6
+	w.on[faultPartialWrite] = true
+	w.chance[faultPartialWrite] = 0.4
+	w.on[faultLateResponse] = true
+	w.chance[faultLateResponse] = 0.15
 }
 
 // updates makes most operations conditional, on few keys, while messages are lost and delayed.

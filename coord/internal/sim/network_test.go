@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -185,7 +186,13 @@ func (call *simCall) mute() {
 		return
 	}
 	reported := call.key.records[identityOf(&call.held.Head)]
-	if reported != nil && reported.storedBy.size() == 1 && s.chance(s.swarm.mutes) {
+	if reported == nil || reported.storedBy.size() != 1 {
+		return
+	}
+	hidesTransaction := slices.ContainsFunc(call.key.undecided, func(t *simTransaction) bool {
+		return compareIdentity(&call.held.Head, &t.round.ballot) > 0
+	})
+	if hidesTransaction || s.chance(s.swarm.mutes) {
 		link := call.c.links[call.n.index]
 		link.cutOut = s.until(300*time.Millisecond, time.Second)
 		s.noteNode(call.n, "%s is silent for %s until %v", call.n.id, call.c.id, time.Duration(link.cutOut))

@@ -355,12 +355,43 @@ func (a *simAttempt) strand(r *simRound) {
 			}
 		})
 	}
+	if s.swarm.mutes > 0 {
+		s.followUp(r.keys[s.IntN(len(r.keys))])
+	}
 	if n := r.replicas[order[0]]; s.chance(0.5) {
 		s.after(2*s.swarm.latency[1], func() {
 			if !s.healed && s.mayFail(n) {
 				s.hide(n, s.until(50*time.Millisecond, time.Second))
 			}
 		})
+	}
+}
+
+// followUp writes a key of a stranded round, and then reads it, before a recovery begins. The clients would mostly wait
+// for the round's promises by then.
+func (s *sim) followUp(k *simKey) {
+	trip := 2*(s.swarm.latency[0]+s.swarm.latency[1]) + s.swarm.sync[1]
+	for i, kind := range []requestKind{requestPut, requestGet, requestGet} {
+		s.after(time.Duration(1+3*i)*trip, func() {
+			if !s.healed {
+				r := s.newOwnRequest(k, kind)
+				r.attempt(s.coordinators[s.IntN(len(s.coordinators))], r.level)
+			}
+		})
+	}
+}
+
+// passPromises may let a write beside an undecided transaction reach only a replica without its promise. A read then
+// finds two versions, each on a minority.
+func (a *simAttempt) passPromises() {
+	s := a.s
+	if s.swarm.mutes == 0 || s.healed || len(a.key.undecided) == 0 || !s.chance(0.7) {
+		return
+	}
+	for _, p := range a.peers[:len(a.replicaPlan().Targets)] {
+		if n := p.Replica.(*simLink).n; n.up && !n.hasPromise(a.key) {
+			a.reaches = n
+		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -55,7 +56,8 @@ func (w *swarm) enableTransactions(d dice) {
 // enableMutes lets nodes report a version and then fall silent, so that reads must go on without that version. It
 // also provides what such a read may find instead: stranded transactions, beside writes that have reached one replica.
 func (w *swarm) enableMutes(d dice) {
-	w.mutes = d.pick(0.05, 0.3)
+	w.mutes = d.pick(0.01, 0.05)
+	w.timeout = max(w.timeout, 2*protocol.RequestStragglerWait) // A read waits that long for a silent node.
 	w.strands = max(w.strands, 0.2)
 	w.deletes = d.pick(0.2, 0.5)
 	w.enable(faultPartialWrite, d)

@@ -32,8 +32,10 @@ var expiryScenarios = []scenario{
 // sweepDuringPayment lets a round find the key "hold" live, and write "paid" only after the hold's expiry.
 // That expiry falls between the sweeper's collect and its check.
 func (w *world) sweepDuringPayment(sweeper request) {
-	expiry := time.Now().Add(moment)
 	w.Must(w.a.write("hold", "held", moment))
+	hold, err := w.b.read("hold", coord.All, time.Second)
+	w.Must(err)
+	expiry := time.Unix(0, hold.Expires)
 	time.Sleep(moment / 2)
 
 	payment := cluster.Transaction([]string{"hold"}, []string{"paid"}, func(found values) values {
