@@ -144,6 +144,7 @@ func slowAllDisks(s *server, hold func()) {
 		})
 	}
 	all.Wait()
+	s.unharmed(func() { time.Sleep(2 * timeout) }) // The clients catch up before the disks are slow again.
 }
 
 // freezeDisk lasts until the node reports that its disk is frozen, and then a little longer.

@@ -439,7 +439,13 @@ func (r *round) count(c caller, f failure) {
 // with an idempotency key. No operation needs Postgres.
 func (r *round) excused(f failure) bool {
 	for _, o := range r.outages {
-		if o.fault.serving || o.from.After(f.to) || (!o.to.IsZero() && o.to.Before(f.from)) {
+		if o.from.After(f.to) || (!o.to.IsZero() && o.to.Before(f.from)) {
+			continue
+		}
+		if o.fault.congests && slices.Contains([]string{"increment", "transfer", "audit"}, f.what) {
+			return true
+		}
+		if o.fault.serving {
 			continue
 		}
 		if o.stops(roleRedis) && f.keyed && !f.transaction {

@@ -30,6 +30,8 @@ type fault struct {
 	network bool
 	// serving means that the server answers meanwhile, only later than usual.
 	serving bool
+	// congests means that the counter and the accounts get more changes than they can take, one commit after another.
+	congests bool
 	// orderly means that a coordinator completes the operations in flight.
 	orderly bool
 	// rebuilds means that the fault needs another build of the program, which takes minutes.
@@ -67,7 +69,10 @@ var allFaults = []fault{
 	{name: "old-disk", roles: roleStorage, unseats: true, strike: restoreOldDisk},
 	{name: "frozen", roles: roleStorage, long: true, lacks: interceptDisks, strike: freezeDisk},
 	{name: "slow-disk", roles: roleStorage, long: true, lacks: interceptDisks, strike: slowDisk},
-	{name: "all-slow", roles: roleStorage, serving: true, long: true, lacks: interceptDisks, strike: slowAllDisks},
+	{
+		name: "all-slow", roles: roleStorage, serving: true, congests: true, long: true,
+		lacks: interceptDisks, strike: slowAllDisks,
+	},
 	{name: "damage", roles: roleStorage, unseats: true, strike: damageTable},
 	{name: "log", roles: anyProcess, orderly: true, long: true, lacks: reachLogs, strike: stallLog},
 }
