@@ -71,17 +71,21 @@ func TestTxn_SlowDisksOnlySlowDownOrdersFromOneStock(t *testing.T) {
 	})
 }
 
-func TestProtocol_SlowDisksFailNoUpdateOfSeparateKeys(t *testing.T) {
+func TestProtocol_SlowDisksRepeatNoRoundOfAnUpdate(t *testing.T) {
 	withSlowDisks(t, inOneRound, func(c *cluster.Cluster) {
-		for i, co := range c.Coordinators {
-			c.Client(moment, func() {
-				if _, err := co.Engine().Transactions.Update(c.Context(), appending(fmt.Sprint(i))); err != nil {
-					c.Errorf("update through %s: %v", co.ID, err)
-				}
-			})
+		const updates = 5
+		transactions := c.Engine().Transactions
+		prepares := cluster.CountPrepares(c.Nodes()...)
+		for range updates {
+			for range 50 { // Reads need no commit, and so make the replicas look fast.
+				c.Get("other")
+			}
+			_, err := transactions.Update(c.Context(), appending("x"))
+			c.Must(err)
 		}
-		time.Sleep(10 * time.Second)
-		c.Stop()
+		if got := prepares.Load(); got > int64(updates*len(c.Nodes())) {
+			c.Errorf("%d prepares for %d updates", got, updates)
+		}
 	})
 }
 
@@ -106,7 +110,8 @@ func readBesideTransfers(c *cluster.Cluster) {
 	}
 
 	for range 3 {
-		_, err := c.Coordinators[0].Engine().Transactions.Transact(c.Context(), transfer())
+		req := afterCheck(transfer(), func() { time.Sleep(2 * slowSync) })
+		_, err := c.Coordinators[0].Engine().Transactions.Transact(c.Context(), req)
 		c.Must(err)
 		time.Sleep(10 * slowSync)
 	}
