@@ -29,6 +29,12 @@ func (r *Read) repairStale(fx *Effects) {
 
 // repair sends the highest version found to replica i.
 func (r *Read) repair(i int, fx *Effects) {
+	// A response to a prepare renews the stamp of later calls (coord.Call.NodeClock). With that, a version from long
+	// before would pass for a recent one, and could bring back a key whose tombstone is gone.
+	if r.proposer != nil {
+		return
+	}
+
 	// IntentRepair overrides Paxos promises. With an uncommitted version, it could spread a proposal that has lost.
 	intent := coord.IntentPropose
 	if r.committed() {

@@ -72,6 +72,18 @@ func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
 	}
 }
 
+// The prepares have renewed the stamps, so a node could not tell how old the repaired version is.
+func TestReadThatHasTakenABallotRepairsNothingAfterwards(t *testing.T) {
+	r := startDrivenRead()
+	r.Wake(r.WakeAt(), &r.fx) // it asks the third replica, too
+	r.isPreempted(2)
+	r.Cancel(coord.ErrContention, &r.fx)
+	r.finds(2, 3, "late")
+	if r.fx.n != 0 {
+		t.Errorf("the read makes the calls %+v", r.fx.sends[:r.fx.n])
+	}
+}
+
 func TestSlowReadKeepsItsTimeForABallot(t *testing.T) {
 	r := startDrivenRead()
 	r.now = r.deadline / 4
