@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -52,7 +53,10 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// freeAddress returns an address that is probably free.
+// givenAddresses has the results of freeAddress. The kernel may offer a port again before its process listens on it.
+var givenAddresses sync.Map
+
+// freeAddress returns an address that is probably free, and never the same twice.
 func freeAddress(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -60,7 +64,12 @@ func freeAddress(t *testing.T) string {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	return l.Addr().String()
+
+	address := l.Addr().String()
+	if _, given := givenAddresses.LoadOrStore(address, true); given {
+		return freeAddress(t)
+	}
+	return address
 }
 
 // start runs the program until the test ends.
