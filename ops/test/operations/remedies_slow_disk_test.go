@@ -31,9 +31,9 @@ func TestVerdict_IsSteadyOnSlowDisks(t *testing.T) {
 		{1, 3 * time.Second, false, oneIsSlow},
 		{1, 8 * time.Second, true, oneIsSlow},
 		{3, 3 * time.Second, true, allAreSlow},
-		{3, 600 * time.Millisecond, true, allAreSlow},
+		{3, 250 * time.Millisecond, true, allAreSlow},
 		{3, 8 * time.Second, false, "FAILING"},
-		{3, 200 * time.Millisecond, true, "OK"},
+		{3, 100 * time.Millisecond, true, "OK"},
 	} {
 		t.Run(fmt.Sprintf("disks=%d,sync=%v,busy=%t", test.disks, test.sync, test.busy), func(t *testing.T) {
 			t.Parallel()
