@@ -164,7 +164,9 @@ func (s TopologyStamp) After(o TopologyStamp) bool {
 const MaxCatalogPage = 1000
 
 // CatalogRequest first updates and then reads a storage node's copy of the topology and the tenant records.
+// Other calls with a higher epoch make the node adopt only the epoch, without the topology.
 type CatalogRequest struct {
+	returns[CatalogResponse]
 	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
 	// Stamp identifies the topology that the calling coordinator has.
@@ -199,6 +201,9 @@ type CatalogResponse struct {
 	// A node may omit Unrecorded if the request's Limit is 1, or if Tenants is a full page.
 	Unrecorded []string
 }
+
+// CatalogSummaryRequest asks what identifies the contents of a node's catalog. It never waits for the disk.
+type CatalogSummaryRequest struct{ returns[CatalogSummary] }
 
 // CatalogSummary has the fields of a CatalogResponse that show whether a node's catalog has changed.
 type CatalogSummary struct {

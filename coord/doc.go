@@ -24,16 +24,16 @@
 //   - The directory generation reveals an older copy of an embedded idempotency store (package backends/badger).
 //   - A plain write is unconditional. A conditional change depends on the current value, and takes a round of Paxos.
 //   - The backlog is what a storage node has missed: hints and dirty ranges (HintBacklog).
-//   - The horizon is the time up to which a storage node may have dropped stamped keys (Forgetter).
+//   - The horizon is the time up to which a storage node may have dropped stamped keys (ForgetRequest).
 //   - The reserve is the space that a storage node keeps free on its disk (Reserve). The verb has its ordinary sense,
 //     as when an attempt reserves an idempotency record.
 //
 // # Verbs for removal
 //
 // Three verbs say how data goes. A client deletes a key, which stores a tombstone. A node drops a record, which
-// leaves nothing in its place (CallDrop). A node erases the bytes of dead values from its files (Eraser).
+// leaves nothing in its place (CallDrop). A node erases the bytes of dead values from its files (EraseRequest).
 //
-// The other verbs say what is dropped. Coordinators collect garbage. Each of the rest is a method of Replica:
+// The other verbs say what is dropped. Coordinators collect garbage. Each of the rest names a NodeRequest:
 //
 //   - Strip drops the values of expired versions, and keeps their heads.
 //   - Forget drops stamped keys, up to the horizon.

@@ -1,9 +1,6 @@
 package coord
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
 // DefaultErasureDeadline is how long a dead value may stay in the files of a storage node by default.
 const DefaultErasureDeadline = 8 * 24 * time.Hour
@@ -11,17 +8,11 @@ const DefaultErasureDeadline = 8 * 24 * time.Hour
 // CompactLease is how long a node goes on compacting after the last call with EraseRequest.Compact.
 const CompactLease = 5 * time.Second
 
-// Eraser is the role of a storage node that removes dead values from its files. A value is dead once it has been
-// deleted or overwritten, or has expired.
-type Eraser interface {
-	// Erase steers the node's erasure, and does not wait for it.
-	Erase(context.Context, EraseRequest) (EraseResponse, error)
-}
-
-// EraseRequest is the argument of Eraser.Erase. A zero field asks for nothing.
+// EraseRequest steers how a node removes dead values from its files, and does not wait for that. A value is dead once
+// it has been deleted or overwritten, or has expired. A zero field asks for nothing.
 type EraseRequest struct {
-	Generation uint64        // Generation is checked like Call.Generation.
-	Deadline   time.Duration // Deadline is how long a dead value may stay. The node stores it.
+	returns[EraseResponse]
+	Deadline time.Duration // Deadline is how long a dead value may stay. The node stores it.
 	// Settled is a time before which the node has missed no deletion and no overwrite, in Unix nanoseconds.
 	// NodeDescription.ErasedBefore reaches this time once the node has erased the values that are dead now.
 	Settled int64
@@ -29,7 +20,7 @@ type EraseRequest struct {
 	Compact bool // With Compact, Settled only identifies the compaction, and Deadline is ignored.
 }
 
-// EraseResponse is the result of Eraser.Erase.
+// EraseResponse is the result of an EraseRequest.
 type EraseResponse struct {
 	// HoldsExpired is set if the node has ignored Settled, because it may store a value that had expired by then.
 	HoldsExpired bool

@@ -175,11 +175,11 @@ func (e *StaleRingError) Unwrap() error { return ErrReplicaRejected }
 
 // OlderDiskError rejects every call on a node that runs on an outdated copy of its disk, such as a restored snapshot.
 type OlderDiskError struct {
-	Generation uint64 // Generation is the disk's counter (see Replica.Advance).
+	Generation uint64 // Generation is the disk's counter (see Header.Generation).
 	Known      uint64 // Known is the highest generation that the disk is known to have had, and so is above Generation.
 }
 
-// CheckGeneration returns an *OlderDiskError if a disk's counter (see Replica.Advance) is below a known value.
+// CheckGeneration returns an *OlderDiskError if a disk's counter (see Header.Generation) is below a known value.
 func CheckGeneration(disk, known uint64) error {
 	if disk < known {
 		return &OlderDiskError{disk, known}

@@ -68,7 +68,7 @@ type Migration struct {
 	// Joining is the node to be added, or the new data directory and address of a replaced node.
 	Joining *StorageNode `json:"joining,omitempty"`
 	// Older is non-zero if the node runs on an outdated copy of its disk, which must be cleared first. The value is the
-	// highest known generation of the disk (see Replica.Advance).
+	// highest known generation of the disk (see Header.Generation).
 	Older uint64 `json:"older,omitempty"`
 	// Force removes a node that is lost. The other nodes rebuild the lost node's data.
 	Force bool `json:"force,omitempty"`

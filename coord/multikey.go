@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -90,17 +89,10 @@ func (e *MissingKeysError) Unwrap() error { return ErrReplicaRejected }
 // ErrPromisesOpen is why a node takes no snapshot: it could have only a part of a transaction.
 var ErrPromisesOpen = fmt.Errorf("%w: it has promises for transactions that have not ended", ErrReplicaRejected)
 
-// PromiseLister is the role of a storage node that shows its multi-key promises. Nodes without promises that include
-// a member of every quorum prove that no multi-key round is undecided. Migrations and backups wait for that proof.
-type PromiseLister interface {
-	// OpenPromises reports the promises that the node has after all calls with a lower epoch. It needs cluster
-	// version 5.
-	OpenPromises(context.Context, PromisesRequest) (OpenPromises, error)
-}
-
-// PromisesRequest is the argument of PromiseLister.OpenPromises.
+// PromisesRequest asks for the multi-key promises of a node. Nodes without promises that include a member of every
+// quorum prove that no multi-key round is undecided. Migrations and backups wait for that proof.
 type PromisesRequest struct {
-	Epoch, Generation uint64 // Both are checked as in ScanRequest.
+	returns[OpenPromises]
 	// RefuseFor makes the node reject new promises, except those of recoveries, so that the open ones run out.
 	// Transactions take locks meanwhile. The node caps the time at MaxHoldTime, and never shortens an earlier refusal.
 	RefuseFor time.Duration

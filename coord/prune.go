@@ -1,28 +1,22 @@
 package coord
 
 import (
-	"context"
 	"sort"
 
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Pruner is the role of a storage node that drops the keys of deleted tenants, and those that have moved away.
+// PruneRequest drops the keys of a deleted tenant, or those that have moved away. The node visits a limited number of
+// a keyspace's keys in the order of names, and drops the selected ones, with the effects of CallDrop. Without Deleted
+// and Spans, it only finds the next keyspace. The request also works on a full disk, and may be repeated.
+// It fails with ErrIndexIncomplete while the node cannot list by name.
 //
 // A node creates no key of a tenant whose deletion is in its catalog. So a late write cannot undo the pruning of such
 // a tenant.
-type Pruner interface {
-	// Prune visits a limited number of a keyspace's keys in the order of names, and drops those that the request
-	// selects, with the effects of CallDrop. It also works on a full disk, and may be repeated.
-	// Prune fails with ErrIndexIncomplete while the node cannot list by name.
-	Prune(context.Context, PruneRequest) (PruneResponse, error)
-}
-
-// PruneRequest is the argument of Pruner.Prune. Without Deleted and Spans, the call only finds the next keyspace.
 type PruneRequest struct {
+	returns[PruneResponse]
 	// Topology is the caller's. The node rejects an older epoch, another cluster, and another ring of the same epoch.
-	Topology   TopologyStamp
-	Generation uint64 // Generation is checked as in ScanRequest.
+	Topology TopologyStamp
 
 	Keyspace string
 	Start    string // Start is the lowest name to visit.
@@ -42,7 +36,7 @@ func (r *PruneRequest) Selects(token ring.Token) bool {
 	return r.Deleted || (at < len(r.Spans) && r.Spans[at].Contains(token))
 }
 
-// PruneResponse is the result of Pruner.Prune, after the drops are committed.
+// PruneResponse is the result of a PruneRequest, after the drops are committed.
 type PruneResponse struct {
 	// Keyspace and Start say where a walk over all keys continues. Keyspace is empty after the last keyspace.
 	Keyspace, Start string

@@ -94,8 +94,7 @@ type Call struct {
 	// An Incarnation of 0 disables both checks.
 	Incarnation uint64
 	NodeClock   time.Duration
-	// Generation is the highest known counter of the node's disk (see Replica.Advance). A node whose counter is
-	// lower runs on an outdated copy of the disk, and returns an *OlderDiskError.
+	// Generation is checked like Header.Generation.
 	Generation uint64
 	// A nonzero Snapshot makes CallHead or CallRead read from that snapshot, as in SnapshotRequest. Only Held and
 	// Omitted are set in the response.
@@ -150,15 +149,9 @@ func (c *Call) Finish(err error) {
 // An update is atomic, and durable before the node responds. All methods are safe for concurrent use.
 type Replica interface {
 	KeyServer
-	NodeReporter
-	Lister
-	Scanner
-	NodeMaintainer
-	PromiseLister
-	Pruner
-	Snapshotter
-	Forgetter
-	Eraser
+	Asker
+	// Heartbeat returns the node's latest report. An idle node reports at least every MessageLifetime / 4.
+	Heartbeat() Heartbeat
 	// Closer finishes all calls in flight with ErrReplicaUnavailable. No method may be called after Close.
 	io.Closer
 }
@@ -174,46 +167,85 @@ type KeyServer interface {
 	Unavailable() error
 }
 
-// NodeReporter is the role of a storage node that reports the node's identity, clocks and size.
-type NodeReporter interface {
-	// Heartbeat returns the node's latest report. An idle node reports at least every MessageLifetime / 4.
-	Heartbeat() Heartbeat
-	// Describe asks the node for the node's identity and disk usage.
-	Describe(context.Context) (NodeDescription, error)
-	// Sizes returns what the node keeps in each of at most MaxSizes keyspaces.
-	// Keys of which the node is not yet or no longer a replica, by its own copy of the topology, do not count.
-	// A value stops counting as live within seconds after expiring by the node's wall clock.
-	// Sizes fails with ErrReplicaUnavailable while a node that has just started is still counting.
-	Sizes(ctx context.Context, keyspaces []string) ([]Usage, error)
+// DescribeRequest asks a node for its identity and disk usage.
+type DescribeRequest struct{ returns[NodeDescription] }
+
+// Describe sends a DescribeRequest.
+func Describe(ctx context.Context, node Asker) (NodeDescription, error) {
+	return Ask(ctx, node, Header{}, DescribeRequest{})
 }
 
-// NodeMaintainer is the role of a storage node that serves the background work of coordinators.
-type NodeMaintainer interface {
-	// Catalog updates and then reads the node's copy of the topology and the tenant records. Other calls with a higher
-	// epoch make the node adopt only the epoch, without the topology.
-	Catalog(context.Context, CatalogRequest) (CatalogResponse, error)
-	// CatalogSummary identifies the contents of that copy. It never waits for the disk.
-	CatalogSummary(context.Context) (CatalogSummary, error)
-	// Floors durably raises the low-water marks (see Call.LowWaterMark) of ranges to at least the given
-	// timestamps, and returns all marks in the order of ranges. Each returned mark is at least the highest ballot
-	// that was promised for any key before the epoch. The node checks epoch and generation as in ScanRequest.
-	// The replica does not keep raise, and the caller owns the result.
-	Floors(ctx context.Context, epoch, generation uint64, raise []LowWaterMark) ([]LowWaterMark, error)
-	// Strip drops the bytes of values that expired before a time, in nanoseconds since 1970, and have
-	// also expired by the node's wall clock. The metadata stays, with Head.Stripped set. Checksums, ages and change
-	// logs do not change. A replica limits the work of one call, and reports whether more work is left.
-	Strip(ctx context.Context, before int64) (more bool, err error)
-	// Discard drops the keys of each damaged span (see NodeDescription.Damaged) that lies within spans, so
-	// that the keys can be written again. Promises and low-water marks stay. The node checks epoch as in
-	// ScanRequest, and epoch must not be 0.
-	Discard(ctx context.Context, epoch uint64, spans []ring.Span) error
-	// Advance durably raises a counter on the disk, the generation, to at least minGeneration, and returns it.
-	// Any copy of the disk that lacks a write from before the call then has a lower generation. A disk that has not
-	// changed since the last raise needs no new generation. A generation below expected causes an *OlderDiskError.
-	Advance(ctx context.Context, expected, minGeneration uint64) (generation uint64, err error)
-	// Clear atomically drops everything on the node's disk and gives the disk a new UUID, if the disk's generation
-	// (see Advance) is less than the argument below. Clear reports whether the disk has that UUID afterwards.
-	Clear(ctx context.Context, below uint64, uuid string) (bool, error)
+// SizesRequest asks what a node keeps in each of some keyspaces.
+// Keys of which the node is not yet or no longer a replica, by its own copy of the topology, do not count.
+// A value stops counting as live within seconds after expiring by the node's wall clock.
+// The request fails with ErrReplicaUnavailable while a node that has just started is still counting.
+type SizesRequest struct {
+	returns[[]Usage]
+	Keyspaces []string // Keyspaces has at most MaxSizes entries.
+}
+
+// Check implements NodeRequest.
+func (r SizesRequest) Check() error { return checkCount("keyspaces", len(r.Keyspaces), MaxSizes) }
+
+// LowWaterMarksRequest durably raises the low-water marks (see Call.LowWaterMark) of ranges to at least the given
+// timestamps, and returns all marks in the order of ranges. Each returned mark is at least the highest ballot
+// that was promised for any key before the request's epoch.
+type LowWaterMarksRequest struct {
+	returns[[]LowWaterMark]
+	Raise []LowWaterMark
+}
+
+// Check implements NodeRequest.
+func (r LowWaterMarksRequest) Check() error {
+	for _, mark := range r.Raise {
+		if mark.Range >= 1<<RangeBits || mark.Timestamp <= 0 {
+			return malformed("raise low-water mark of range %d to %d", mark.Range, mark.Timestamp)
+		}
+	}
+	return checkCount("low-water marks", len(r.Raise), 1<<RangeBits)
+}
+
+// StripRequest drops the bytes of values that expired before a time, and have also expired by the node's wall clock.
+// The metadata stays, with Head.Stripped set. Checksums, ages and change logs do not change.
+// A replica limits the work of one request, and responds whether more work is left.
+type StripRequest struct {
+	returns[bool]
+	Before int64 // Before is in nanoseconds since 1970.
+}
+
+// DiscardRequest drops the keys of each damaged span (see NodeDescription.Damaged) that lies within Spans, so that
+// the keys can be written again. Promises and low-water marks stay. Its epoch must not be 0.
+type DiscardRequest struct {
+	returns[Done]
+	Spans []ring.Span // Spans has at most MaxDamagedSpans entries.
+}
+
+// Check implements NodeRequest.
+func (r DiscardRequest) Check() error { return checkCount("spans", len(r.Spans), MaxDamagedSpans) }
+
+// RaiseGenerationRequest durably raises a counter on the disk, the generation, and returns it.
+// Any copy of the disk that lacks a write from before the request then has a lower generation. A disk that has not
+// changed since the last raise needs no new generation.
+type RaiseGenerationRequest struct {
+	returns[uint64]
+	Known   uint64 // A generation below Known causes an *OlderDiskError.
+	AtLeast uint64 // AtLeast is the lowest generation that the disk may have afterwards.
+}
+
+// ClearRequest atomically drops everything on the node's disk and gives the disk a new UUID, if the disk's generation
+// is less than Below. The response says whether the disk has that UUID afterwards.
+type ClearRequest struct {
+	returns[bool]
+	Below uint64
+	UUID  string
+}
+
+// Check implements NodeRequest.
+func (r ClearRequest) Check() error {
+	if r.UUID == "" || len(r.UUID) > MaxIDBytes {
+		return malformed("the uuid has %d bytes, want 1 to %d", len(r.UUID), MaxIDBytes)
+	}
+	return nil
 }
 
 // LostCommitChecker lets a storage node find out, when a coordinator connects, that its disk has lost synced writes.
@@ -227,7 +259,7 @@ type LostCommitChecker interface {
 // MaxDamagedSpans is the maximum length of NodeDescription.Damaged.
 const MaxDamagedSpans = 64
 
-// MaxSizes is the maximum number of keyspaces in a call of Replica.Sizes.
+// MaxSizes is the maximum number of keyspaces in a SizesRequest.
 const MaxSizes = 1000
 
 // Heartbeat is the state that a storage node reports with every response.
@@ -275,7 +307,7 @@ type NodeDescription struct {
 	Bytes            int64 // Bytes is the estimated size of all keys and values.
 	DiskUsedFraction float64
 	DiskFull         bool   // DiskFull is set while the node rejects writes for lack of space.
-	Generation       uint64 // Generation is the disk generation (see Replica.Advance).
+	Generation       uint64 // Generation is the disk generation (see Header.Generation).
 	Epoch            uint64 // Epoch is the highest epoch that the node knows.
 	// Space is zero if the node does not know it.
 	Space DiskSpace
@@ -304,14 +336,25 @@ func (m Moment) After(o Moment) bool {
 	return m.Incarnation > o.Incarnation || (m.Incarnation == o.Incarnation && m.Clock > o.Clock)
 }
 
-// ChecksumRequest asks for the checksums of spans.
+// ChecksumRequest asks for a checksum of each span, so that nodes can be compared without listing keys. To limit the
+// work, a replica may respond for the first spans only, but always for at least one span.
 type ChecksumRequest struct {
-	Epoch    uint64      // Epoch is checked like ScanRequest.Epoch.
+	returns[[]SpanChecksums]
 	Spans    []ring.Span // Spans has at most MaxChecksumSpans entries.
 	Keyspace string      // An empty Keyspace selects all keyspaces.
 	// Sizes asks for sizes instead of checksums. The node reads no record, and so estimates the ends of a span that
 	// is not a range of the ring.
 	Sizes bool
+}
+
+// Check implements NodeRequest.
+func (r ChecksumRequest) Check() error {
+	for i, span := range r.Spans {
+		if span.First > span.Last {
+			return malformed("span %d ends before it begins", i)
+		}
+	}
+	return checkCount("spans", len(r.Spans), MaxChecksumSpans)
 }
 
 // MaxChecksumSpans is the maximum number of spans in a ChecksumRequest.

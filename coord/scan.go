@@ -2,7 +2,6 @@ package coord
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"strings"
 	"time"
@@ -10,50 +9,10 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Lister is the role of a storage node that lists the keys of one tenant.
-type Lister interface {
-	// List returns a page of a keyspace's keys, with its tombstones. A listing by name costs only as much as its
-	// result, or fails with ErrIndexIncomplete. It leaves out placeholders (see IsPlaceholder).
-	List(context.Context, ListRequest) (ScanPage, error)
-	// ClaimRange is like a List by name, and also claims the range of names up to the end of the page.
-	ClaimRange(context.Context, ListRequest, Claim) (ScanPage, error)
-	// EndClaims ends a transaction's claims of ranges in a keyspace, even those that arrive later.
-	EndClaims(ctx context.Context, keyspace string, transaction Since) error
-}
-
-// Scanner is the role of a storage node that lets background work read many keys at once.
-type Scanner interface {
-	// Scan returns a page of all that the node holds in a span of tokens, so that replicas can be compared or copied.
-	Scan(context.Context, ScanRequest) (ScanPage, error)
-	// FindGarbage returns a page of the candidates for garbage collection, in the order of tokens:
-	//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
-	//     timestamps are before the node's wall clock,
-	//   - all leases that have run out, and all locked versions,
-	//   - younger placeholders (see IsPlaceholder), unless a snapshot may hold an earlier version of their key,
-	//   - transaction records that the node has held for DeadFor or for RecordLifetime.
-	// A node may leave out a tombstone or receipt until its timestamp is old enough by the wall clock too.
-	FindGarbage(context.Context, GarbageRequest) (ScanPage, error)
-	// Journal returns recent changes that the node still remembers, in any order, and reads nothing from the disk.
-	// It fails with ErrIndexIncomplete while the node cannot look up keys by their tokens (see ScanRequest.Tokens).
-	Journal(context.Context, JournalRequest) ([]JournalEntry, error)
-	// Incarnation identifies the node's present run, and so shows whether the node has restarted since a ScanPage.At.
-	// Unlike Heartbeat, it asks the node, which checks epoch and generation as in ScanRequest.
-	Incarnation(ctx context.Context, epoch, generation uint64) (uint64, error)
-	// Checksums returns a checksum of each span, so that nodes can be compared without listing keys. To limit the
-	// work, a replica may respond for the first spans only, but always for at least one span.
-	Checksums(context.Context, ChecksumRequest) ([]SpanChecksums, error)
-	// Changes reads a keyspace's change log after a position. The replica starts the log at the first call for the
-	// keyspace. Changes fails with ErrChangesForgotten if the log lacks some changes since the position.
-	Changes(context.Context, ChangesRequest) (ChangesPage, error)
-}
-
-// ScanRequest is the argument of Scanner.Scan. The other requests for pages refer to its fields.
+// ScanRequest asks for a page of all that a node holds in a span of tokens, so that replicas can be compared or copied.
+// The other requests for pages refer to its fields.
 type ScanRequest struct {
-	// Epoch is the epoch of the caller's ring, or 0 to skip the check of the epoch. The page includes the effects of
-	// all calls with lower epochs, and no call with a lower epoch takes effect afterwards.
-	Epoch      uint64
-	Generation uint64 // Generation lets the node detect that its disk is an outdated copy (see Call.Generation).
-
+	returns[ScanPage]
 	Span     ring.Span
 	Keyspace string // An empty Keyspace selects all keyspaces.
 	// Tokens, unless empty, lets a scan of one Keyspace leave out the keys at all other tokens.
@@ -68,10 +27,30 @@ type ScanRequest struct {
 	ValueFilter ValueFilter // ValueFilter lets the page leave out values that another replica can supply.
 }
 
-// ListRequest is the argument of Lister.List. Fields without a comment mean the same as in ScanRequest.
+// Check implements NodeRequest.
+func (r ScanRequest) Check() error {
+	for i := 1; i < len(r.Tokens); i++ {
+		if r.Tokens[i] <= r.Tokens[i-1] {
+			return malformed("the tokens of a scan are not in ascending order")
+		}
+	}
+	return cmp.Or(checkCount("tokens", len(r.Tokens), MaxScanPage), checkLimit(r.Limit))
+}
+
+// checkLimit rejects a request for no items, or for too many.
+func checkLimit(limit int) error {
+	if limit < 1 || limit > MaxScanPage {
+		return malformed("limit is %d, want 1 to %d", limit, MaxScanPage)
+	}
+	return nil
+}
+
+// ListRequest asks for a page of a keyspace's keys, with its tombstones. A listing by name costs only as much as its
+// result, or fails with ErrIndexIncomplete. It leaves out placeholders (see IsPlaceholder).
+// Fields without a comment mean the same as in ScanRequest.
 type ListRequest struct {
-	Epoch, Generation uint64
-	Keyspace          string // Keyspace is required.
+	returns[ScanPage]
+	Keyspace string // Keyspace is required.
 	// ForClient marks a listing that serves a request of the keyspace's tenant. Such listings take turns by keyspace
 	// when the node is busy. All other calls for pages are background work, which takes its turns together.
 	ForClient bool
@@ -99,6 +78,35 @@ type ListRequest struct {
 	ValueFilter ValueFilter
 }
 
+// Check implements NodeRequest.
+func (r ListRequest) Check() error {
+	if r.Keyspace == "" || r.Order > ByNameReversed {
+		return malformed("a listing needs a keyspace and an order")
+	}
+	return checkLimit(r.Limit)
+}
+
+// ClaimRangeRequest is a listing by name that also claims the range of names up to the end of its page.
+type ClaimRangeRequest struct {
+	ListRequest
+	Claim Claim
+}
+
+// Check implements NodeRequest.
+func (r ClaimRangeRequest) Check() error {
+	if !r.Claim.Valid() || r.Order == ByToken {
+		return malformed("a claim needs a transaction, a duration and an order by name")
+	}
+	return r.ListRequest.Check()
+}
+
+// EndClaimsRequest ends a transaction's claims of ranges in a keyspace, even those that arrive later.
+type EndClaimsRequest struct {
+	returns[Done]
+	Keyspace    string
+	Transaction Since
+}
+
 // Prefixes is a set of prefixes of keys, in any order.
 type Prefixes []string
 
@@ -116,10 +124,18 @@ type Claim struct {
 // Valid reports whether the claim has a transaction and a duration.
 func (c Claim) Valid() bool { return c.Transaction != 0 && c.For > 0 }
 
-// GarbageRequest is the argument of Scanner.FindGarbage. Fields without a comment mean the same as in ScanRequest.
+// GarbageRequest asks for a page of the candidates for garbage collection, in the order of tokens:
+//   - tombstones and expired versions that the node has held for at least DeadFor by Heartbeat.Clock, and whose
+//     timestamps are before the node's wall clock,
+//   - all leases that have run out, and all locked versions,
+//   - younger placeholders (see IsPlaceholder), unless a snapshot may hold an earlier version of their key,
+//   - transaction records that the node has held for DeadFor or for RecordLifetime.
+//
+// A node may leave out a tombstone or receipt until its timestamp is old enough by the wall clock too.
+// Fields without a comment mean the same as in ScanRequest.
 type GarbageRequest struct {
-	Epoch, Generation uint64
-	Span              ring.Span
+	returns[ScanPage]
+	Span ring.Span
 	// Keyspace and Prefix narrow the search, and may be empty. With a Keyspace the node reads all its records in
 	// Span, which suits only a narrow span.
 	Keyspace, Prefix string
@@ -133,13 +149,29 @@ type GarbageRequest struct {
 	Limit int
 }
 
-// JournalRequest is the argument of Scanner.Journal. Fields without a comment mean the same as in ScanRequest.
-type JournalRequest struct {
-	Epoch, Generation uint64
-	Span              ring.Span
-	Keyspace          string // Keyspace is required.
-	Limit             int    // Limit is the maximum number of entries, from 1 to MaxScanPage.
+// Check implements NodeRequest.
+func (r GarbageRequest) Check() error {
+	if r.DeadFor == 0 {
+		return malformed("a search for garbage needs a grace period")
+	}
+	return checkLimit(r.Limit)
 }
+
+// JournalRequest asks for recent changes that a node still remembers, in any order, and reads nothing from the disk.
+// It fails with ErrIndexIncomplete while the node cannot look up keys by their tokens (see ScanRequest.Tokens).
+type JournalRequest struct {
+	returns[[]JournalEntry]
+	Span     ring.Span
+	Keyspace string // Keyspace is required.
+	Limit    int    // Limit is the maximum number of entries, from 1 to MaxScanPage.
+}
+
+// Check implements NodeRequest.
+func (r JournalRequest) Check() error { return checkLimit(r.Limit) }
+
+// IncarnationRequest asks which run of the node this is, and so shows whether it has restarted since a ScanPage.At.
+// Replica.Heartbeat could be from an earlier run.
+type IncarnationRequest struct{ returns[uint64] }
 
 // JournalEntry is a node's latest change at a token. It only suggests where replicas differ, and proves nothing.
 type JournalEntry struct {
@@ -209,10 +241,10 @@ type ScanPage struct {
 	// At is the moment of the node's last write before the page was read. Every later call sees all versions that the
 	// node had stored by that moment.
 	At Moment
-	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for FindGarbage.
+	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for a GarbageRequest.
 	OldestUnlisted time.Duration
 	// Visited is how many names of the request's keyspace the node has looked at, listed or not.
-	// FindGarbage without a keyspace counts the records of all keyspaces.
+	// A GarbageRequest without a keyspace counts the records of all keyspaces.
 	Visited int
 	// ReadBytes is the size of the records that the node has visited in the order of tokens.
 	ReadBytes int64
@@ -256,7 +288,7 @@ type ScanItem struct {
 	Value    []byte
 	Valued   bool // Valued is set if Value is included (see ScanRequest.ValueBytes).
 	// Dead is how long the node has held the record as a tombstone, an expired value or a lease that has run out.
-	// Only FindGarbage sets Dead.
+	// Only a GarbageRequest sets Dead.
 	Dead time.Duration
 	// Decided is set for a value with an expiry, in a listing, if a read would report no Call.Undecided.
 	Decided bool

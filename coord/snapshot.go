@@ -1,32 +1,12 @@
 package coord
 
-import (
-	"context"
-	"time"
-)
+import "time"
 
-// Snapshotter is the role of a storage node in a backup. All nodes stop committing for a moment, and each node takes
-// a snapshot. Together, the snapshots are the disks after a power failure at that moment.
+// For a backup, all nodes stop committing for a moment, and each node takes a snapshot. Together, the snapshots are the
+// disks after a power failure at that moment.
 //
-// A snapshot lives in the node's memory. A snapshot ends with CloseSnapshot, after SnapshotIdleTime without a read, at
-// a restart, when the disk is about to fill up, and before Discard or Clear drops anything.
-type Snapshotter interface {
-	// Hold takes a snapshot, and returns the snapshot's moment. The node then commits nothing until
-	// Release or the time limit. Reads go on.
-	// The error is ErrOverloaded if MaxSnapshots snapshots are being read, and ErrPromisesOpen if the node has a
-	// multi-key promise.
-	Hold(context.Context, HoldRequest) (Moment, error)
-	// Release lets the node commit again. If the node was not holding its commits any more, the node closes the
-	// snapshot and returns ErrSnapshotLost. The result relates the snapshot to an earlier snapshot, the base.
-	Release(ctx context.Context, id SnapshotID, base NodeMark) (Delta, error)
-	// ExportSnapshot returns a page of the users' keys (see IsInternalKey) in a snapshot, in the order of tokens.
-	// It fails with ErrSnapshotLost if the node lacks the snapshot.
-	ExportSnapshot(context.Context, SnapshotRequest) (ScanPage, error)
-	// CloseSnapshot ends a snapshot. If remember is set, the node durably records the mark as the possible base of
-	// later snapshots, or fails with ErrSnapshotLost if the snapshot has ended without that record.
-	// The call is idempotent.
-	CloseSnapshot(ctx context.Context, mark NodeMark, remember bool) error
-}
+// A snapshot lives in the node's memory. It ends with a CloseSnapshotRequest, after SnapshotIdleTime without a read, at
+// a restart, when the disk is about to fill up, and before a DiscardRequest or a ClearRequest drops anything.
 
 // These limits apply to the snapshots of a storage node.
 const (
@@ -38,25 +18,60 @@ const (
 // SnapshotID identifies the snapshots that the nodes take together. A SnapshotID is random, and 0 means no snapshot.
 type SnapshotID uint64
 
-// HoldRequest asks a storage node to take a snapshot, and to stop committing.
+// HoldRequest makes a node take a snapshot, and returns the snapshot's moment. The node then commits nothing until
+// a ReleaseRequest or the time limit. Reads go on. The error is ErrOverloaded if MaxSnapshots snapshots are being
+// read, and ErrPromisesOpen if the node has a multi-key promise.
 type HoldRequest struct {
-	Snapshot          SnapshotID
-	Limit             time.Duration // Limit is how long the node waits for Release.
-	Epoch, Generation uint64        // Epoch and Generation are checked as in ScanRequest.
+	returns[Moment]
+	Snapshot SnapshotID
+	Limit    time.Duration // Limit is how long the node waits for the release.
 }
 
-// SnapshotRequest is the argument of Snapshotter.ExportSnapshot. Fields without a comment mean the same as in
-// ScanRequest. There is no epoch, because a snapshot keeps its keys when the ring changes.
+// Check implements NodeRequest.
+func (r HoldRequest) Check() error {
+	if r.Snapshot == 0 {
+		return malformed("the snapshot has no id")
+	}
+	return nil
+}
+
+// ReleaseRequest lets a node commit again. If the node was not holding its commits any more, it closes the snapshot
+// and returns ErrSnapshotLost. The response relates the snapshot to an earlier snapshot, the base.
+type ReleaseRequest struct {
+	returns[Delta]
+	Snapshot SnapshotID
+	Base     NodeMark
+}
+
+// CloseSnapshotRequest ends a snapshot, and is idempotent.
+type CloseSnapshotRequest struct {
+	returns[Done]
+	Mark NodeMark
+	// Remember makes the node durably record the mark as the possible base of later snapshots, or fail with
+	// ErrSnapshotLost if the snapshot has ended without that record.
+	Remember bool
+}
+
+// SnapshotRequest asks for a page of the users' keys (see IsInternalKey) in a snapshot, in the order of tokens. It
+// fails with ErrSnapshotLost if the node lacks the snapshot. Fields without a comment mean the same as in ScanRequest.
 type SnapshotRequest struct {
-	Generation uint64
-	Snapshot   SnapshotID // Snapshot is required.
-	Keyspace   string     // Keyspace is required.
+	returns[ScanPage]
+	Snapshot SnapshotID // Snapshot is required.
+	Keyspace string     // Keyspace is required.
 	// A nonzero Since limits the export to locked versions, and to versions that the node has stored after this moment.
 	Since Moment
 
 	After      *Position
 	Limit      int
 	ValueBytes int
+}
+
+// Check implements NodeRequest.
+func (r SnapshotRequest) Check() error {
+	if r.Snapshot == 0 || r.Keyspace == "" {
+		return malformed("an export needs a snapshot and a keyspace")
+	}
+	return checkLimit(r.Limit)
 }
 
 // NodeMark identifies a snapshot of one storage node.

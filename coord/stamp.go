@@ -1,7 +1,6 @@
 package coord
 
 import (
-	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -54,27 +53,21 @@ func StampOf(key string) Stamp {
 	return Stamp(stamp)
 }
 
-// Forgetter is the role of a storage node that drops stamped keys.
+// ForgetRequest durably raises a node's horizon to Raise and to Drop, also on a full disk. The node then drops stamped
+// keys in the background, unless it is still busy with earlier requests. Without Raise and Drop, it only reads.
 //
 // A node's horizon is a timestamp that never falls. A stamped key whose end the horizon has reached counts as promised
 // up to that end, so no round of Paxos with a ballot up to the end meets a node that has dropped the key.
-type Forgetter interface {
-	// Forget durably raises the horizon to Raise and to Drop, also on a full disk. The node then drops keys in the
-	// background, unless it is still busy with earlier calls.
-	Forget(context.Context, ForgetRequest) (ForgetResponse, error)
-}
-
-// ForgetRequest is the argument of Forgetter.Forget. Without Raise and Drop, the call only reads.
 type ForgetRequest struct {
-	Epoch, Generation uint64 // Both are checked as in ScanRequest.
-	Raise             int64
+	returns[ForgetResponse]
+	Raise int64
 	// Drop is the end up to which the stamped keys of Keyspaces are dropped, including locks and tombstones.
 	// A majority of each of their replica sets must have stored that horizon.
 	Drop      int64
 	Keyspaces []string
 }
 
-// ForgetResponse is the state of a node after Forgetter.Forget.
+// ForgetResponse is the state of a node after a ForgetRequest.
 type ForgetResponse struct {
 	Horizon int64
 	// Highest is the highest of the horizon, the low-water marks and the promises. A new ballot may have to exceed it.

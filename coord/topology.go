@@ -236,7 +236,7 @@ type StorageNode struct {
 	CleanupEpoch uint64 `json:"cleanup_epoch,omitempty"`
 	// CleanupKeyspace is the only keyspace with such keys, or empty if any keyspace may have some.
 	CleanupKeyspace string `json:"cleanup_keyspace,omitempty"`
-	// Generation is the highest known counter of the node's disk (see Replica.Advance). A disk with a lower
+	// Generation is the highest known counter of the node's disk (see Header.Generation). A disk with a lower
 	// counter is an outdated copy, and does not count for quorums.
 	Generation uint64 `json:"generation,omitempty"`
 	// Synced passes Heartbeat.Synced from the former connection to a new connection, when a node's address changes.

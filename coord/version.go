@@ -53,7 +53,7 @@ type Head struct {
 	Clock     Clock
 	Tombstone bool
 	Type      ValueType // Type is TypeString for a tombstone.
-	// Stripped is set if a replica has dropped the bytes of this expired value (see Replica.Strip).
+	// Stripped is set if a replica has dropped the bytes of this expired value (see StripRequest).
 	// Stripped describes one copy, and is no part of the version's identity. Nor does it make the expiry final: another
 	// replica may hold an extension (see Call.Undecided).
 	Stripped bool

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"errors"
+	"strings"
 	"sync"
 	"time"
 )
@@ -14,9 +15,11 @@ var ErrChangesForgotten = errors.New("the storage node has forgotten some of the
 const ChangeMemory = time.Hour
 
 // ChangesRequest asks a replica which keys of a keyspace have changed after a position in the change log.
+// The replica starts the log at the first request for the keyspace. The error is ErrChangesForgotten if the log lacks
+// some changes since the position.
 type ChangesRequest struct {
-	Keyspace   string
-	Generation uint64 // Generation lets the node detect that its disk is an outdated copy (see Call.Generation).
+	returns[ChangesPage]
+	Keyspace string
 	// After is the position in the change log after which to read. 0 asks only for the position of the log's end.
 	After uint64
 	Limit int           // Limit is the maximum number of changes, from 1 to MaxScanPage.
@@ -26,6 +29,18 @@ type ChangesRequest struct {
 	Now int64
 	// Filter selects the changes that the replica returns and waits for.
 	Filter KeyFilter
+}
+
+// Check implements NodeRequest.
+func (r ChangesRequest) Check() error {
+	// A zero byte ends the keyspace in a stored key, so a name with one could reach into another keyspace's log.
+	if r.Keyspace == "" || strings.IndexByte(r.Keyspace, 0) >= 0 {
+		return malformed("changes of keyspace %q", r.Keyspace)
+	}
+	if !r.Filter.Valid() {
+		return malformed("changes of keyspace %q: the filter is too large or not in order", r.Keyspace)
+	}
+	return checkLimit(r.Limit)
 }
 
 // ChangesPage is a part of a change log, in the order in which the replica stored the versions.

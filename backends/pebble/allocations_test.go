@@ -57,7 +57,7 @@ func TestAllocationsOfAScanByName(t *testing.T) {
 		req.Brief = true
 		req.ValueBytes = valueBytes
 		allocs := testing.AllocsPerRun(20, func() {
-			if page, err := n.List(t.Context(), req); err != nil || len(page.Items) != keys {
+			if page, err := ask(t, n, req); err != nil || len(page.Items) != keys {
 				t.Fatalf("%d items, error %v", len(page.Items), err)
 			}
 		})

@@ -78,7 +78,7 @@ func TestChecksumsOfRangesReadNothing(t *testing.T) {
 			time.Sleep(time.Second)
 			before := visitedBlocks(n)
 			var counted int64
-			all := must.Value(n.Checksums(t.Context(), coord.ChecksumRequest{Spans: spans}))(t)
+			all := must.Value(ask(t, n, coord.ChecksumRequest{Spans: spans}))(t)
 			for _, checksum := range slices.Concat(all...) {
 				counted += checksum.Keys
 			}
@@ -107,10 +107,11 @@ func TestCountsSurviveACrash(t *testing.T) {
 		mustApply(t, n, stampedKey(0), testVersion(1, nil))
 		time.Sleep(3 * time.Second) // No commit follows the second expiry.
 		must.Succeed(t, n.Audit(t.Context()))
-		want := must.Value(n.Sizes(t.Context(), []string{"t"}))(t)
+		want := must.Value(ask(t, n, coord.SizesRequest{Keyspaces: []string{"t"}}))(t)
 
 		n = openTestNode(t, NodeOptions{FS: disk.CrashClone(vfs.CrashCloneCfg{}), Dir: "/"})
-		if got, err := n.Sizes(t.Context(), []string{"t"}); !slices.Equal(got, want) || hasRecounted(n) {
+		measure := coord.SizesRequest{Keyspaces: []string{"t"}}
+		if got, err := ask(t, n, measure); !slices.Equal(got, want) || hasRecounted(n) {
 			t.Errorf("sizes %+v, error %v, want %+v without a recount", got, err, want)
 		}
 		if got := n.stamped.keyspaces(); len(got) != 1 {
@@ -204,7 +205,7 @@ func TestFailedCountIsRepeatedSoon(t *testing.T) {
 
 		must.Succeed(t, n.db.Delete(unreadable, nil))
 		time.Sleep(2 * time.Minute)
-		must.Value(n.Sizes(t.Context(), []string{"t"}))(t)
+		must.Value(ask(t, n, coord.SizesRequest{Keyspaces: []string{"t"}}))(t)
 	})
 }
 
@@ -318,10 +319,10 @@ func TestLargeNodeReadsNoChecksumsWhileItCounts(t *testing.T) {
 		spoilTree(t, n)
 		n = reopen(t, n)
 		req := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}}
-		if _, err := n.Checksums(t.Context(), req); !errors.Is(err, coord.ErrReplicaUnavailable) {
+		if _, err := ask(t, n, req); !errors.Is(err, coord.ErrReplicaUnavailable) {
 			t.Errorf("during the count: got %v, want ErrReplicaUnavailable", err)
 		}
 		must.Eventually(t, "the keys are counted", func() bool { return n.tree.Totals().Counted })
-		must.Value(n.Checksums(t.Context(), req))(t)
+		must.Value(ask(t, n, req))(t)
 	})
 }

@@ -111,12 +111,7 @@ func (c *catalog) put(r coord.TenantRecord) {
 	}
 }
 
-// CatalogSummary implements coord.Replica.
-func (n *Node) CatalogSummary(context.Context) (coord.CatalogSummary, error) {
-	return n.catalog.summary(n.disk.State().UUID), n.Unavailable()
-}
-
-// Catalog implements coord.Replica. It stores what is new in the request, and then reads the node's catalog.
+// Catalog serves a coord.CatalogRequest. It stores what is new in the request, and then reads the node's catalog.
 func (n *Node) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
 	self, err := n.Describe(ctx)
 	if err == nil {

@@ -1,7 +1,6 @@
 package pebble
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -75,19 +74,11 @@ func (c *changeLog) watch(t *turn, keyspace string) error {
 	})
 }
 
-// Changes implements coord.Replica. It returns the keyspace's matching changes after req.After, and waits up to
-// req.Wait if there are none yet.
-func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coord.ChangesPage, err error) {
-	// A zero byte ends the keyspace in a Pebble key, so a name with one could reach into another keyspace's log.
-	validKeyspace := req.Keyspace != "" && strings.IndexByte(req.Keyspace, 0) < 0
-	if !validKeyspace || req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return page, fmt.Errorf("%w: %w: changes of keyspace %q, limit %d",
-			coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Keyspace, req.Limit)
-	}
-	if !req.Filter.Valid() {
-		return page, fmt.Errorf("%w: %w: changes of keyspace %q: the filter is too large or not in order",
-			coord.ErrReplicaRejected, coord.ErrInvalidRequest, req.Keyspace)
-	}
+// pollChanges serves a coord.ChangesRequest. It returns the keyspace's matching changes after req.After, and
+// waits up to req.Wait if there are none yet.
+func (n *Node) pollChanges(
+	ctx context.Context, h coord.Header, req coord.ChangesRequest,
+) (page coord.ChangesPage, err error) {
 	if req.Now != 0 {
 		// Expiries are logged by the coordinators' clocks, because a coordinator ignores one that comes too early.
 		n.changes.reporter.Hear(time.Unix(0, req.Now), n.opts.Wall())
@@ -95,7 +86,7 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 
 	// The epoch is read before the end of the log, so that all changes of earlier epochs lie before that end.
 	epoch := n.epoch.current.Load()
-	waiter, err := n.awaitChange(ctx, &req)
+	waiter, err := n.awaitChange(ctx, h, &req)
 	if err != nil {
 		return page, err
 	}
@@ -117,7 +108,7 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 			return page, fmt.Errorf("%w: wait for changes: %w", coord.ErrReplicaUnavailable, ctx.Err())
 		}
 	}
-	if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
+	if err := n.recheck(h); err != nil {
 		return page, err
 	}
 
@@ -128,9 +119,9 @@ func (n *Node) Changes(ctx context.Context, req coord.ChangesRequest) (page coor
 }
 
 // awaitChange starts a wait at the end of the keyspace's log.
-func (n *Node) awaitChange(ctx context.Context, req *coord.ChangesRequest) (*changelog.Waiter, error) {
+func (n *Node) awaitChange(ctx context.Context, h coord.Header, req *coord.ChangesRequest) (*changelog.Waiter, error) {
 	for {
-		if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
+		if err := n.recheck(h); err != nil {
 			return nil, err
 		}
 		if waiter := n.changes.Await(req.Keyspace, req.Filter); waiter != nil {

@@ -23,7 +23,7 @@ func TestEndedChangeLogStaysEndedAfterARestart(t *testing.T) {
 			}
 		}
 		req := coord.ChangesRequest{Keyspace: "t", Limit: 10}
-		start, err := n.Changes(t.Context(), req)
+		start, err := ask(t, n, req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -35,7 +35,7 @@ func TestEndedChangeLogStaysEndedAfterARestart(t *testing.T) {
 		n = reopen(t, n)
 
 		req.After = start.Next
-		page, err := n.Changes(t.Context(), req)
+		page, err := ask(t, n, req)
 		if !errors.Is(err, coord.ErrChangesForgotten) {
 			t.Errorf("got %d changes and error %v, want %v", len(page.Changes), err, coord.ErrChangesForgotten)
 		}

@@ -17,21 +17,19 @@ const maxChecksumWork = 64 << 10
 // checksumWorkBytes is how many bytes of a value count as much as one more record.
 const checksumWorkBytes = 256
 
-// Checksums implements coord.Replica. The hash tree supplies the checksums of leaves that lie wholly in a token range.
-// The rest of each range is read from the database. A range of the ring has no such rest.
+// checksums serves a coord.ChecksumRequest. The hash tree supplies the checksums of leaves that lie wholly in a token
+// range. The rest of each range is read from the database. A range of the ring has no such rest.
 // While the tree is being built, a small node reads everything, and a large one fails the call.
-func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, fmt.Errorf("%w: checksums of %d spans, at most %d are accepted",
-			coord.ErrReplicaRejected, len(req.Spans), coord.MaxChecksumSpans)
-	}
-	end, err := n.beginScan(ctx, scanslots.Background, req.Epoch, 0)
+func (n *Node) checksums(
+	ctx context.Context, h coord.Header, req coord.ChecksumRequest,
+) ([]coord.SpanChecksums, error) {
+	end, err := n.beginScan(ctx, scanslots.Background, h)
 	if err != nil {
 		return nil, fmt.Errorf("checksums: %w", err)
 	}
 	defer end()
 	if req.Sizes {
-		return n.spanSizes(req)
+		return n.spanSizes(h, req)
 	}
 
 	// Each round of repair would read all records, without a rate limit, and so delay the count that it needs.
@@ -66,9 +64,6 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 
 	all := make([]coord.SpanChecksums, len(req.Spans))
 	for i, span := range req.Spans {
-		if span.First > span.Last {
-			return nil, fmt.Errorf("%w: checksums: span %d ends before it begins", coord.ErrReplicaRejected, i)
-		}
 		uncovered := n.tree.Checksums(span, table)
 		for _, part := range uncovered {
 			if err := addFromDatabase(part); err != nil {
@@ -84,7 +79,7 @@ func (n *Node) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coor
 			break
 		}
 	}
-	return all, n.epoch.check(req.Epoch) // Keys may have left the node meanwhile, if the ring has changed.
+	return all, n.epoch.check(h.Epoch) // Keys may have left the node meanwhile, if the ring has changed.
 }
 
 // recordsExceedMemory reports whether the tables with records are known to be larger than the node's memory.

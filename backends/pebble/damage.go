@@ -35,20 +35,20 @@ func (n *Node) Probe() error {
 	return nil
 }
 
-// Discard implements coord.Replica.
-func (n *Node) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
-	if epoch == 0 {
+// discardDamage serves a coord.DiscardRequest.
+func (n *Node) discardDamage(ctx context.Context, h coord.Header, req coord.DiscardRequest) error {
+	if h.Epoch == 0 {
 		return fmt.Errorf("%w: discard damaged ranges: no epoch is given", coord.ErrReplicaRejected)
 	}
-	spans = ring.Union(spans, len(spans))
+	spans := ring.Union(req.Spans, len(req.Spans))
 	discard := func(t *turn) error {
 		// Under another ring, the replicas that the caller has counted on may no longer have the keys.
-		if err := n.epoch.check(epoch); err != nil {
+		if err := n.recheck(h); err != nil {
 			return err
 		}
 		return n.healer.discard(t, spans)
 	}
-	if err := n.tasks.run(ctx, epoch, discard); err != nil {
+	if err := n.tasks.run(ctx, h.Epoch, discard); err != nil {
 		return fmt.Errorf("discard damaged ranges: %w", err)
 	}
 	return nil

@@ -44,7 +44,7 @@ const pinnedKey = "placeholder"
 func newLossCase(t *testing.T) *lossCase {
 	n := openTestNode(t, NodeOptions{CheckInvariants: true})
 	c := &lossCase{t: t, node: n, watching: coord.ChangesRequest{Keyspace: "t", Limit: coord.MaxScanPage}}
-	c.watching.After = must.Value(n.Changes(t.Context(), c.watching))(t).Next
+	c.watching.After = must.Value(ask(t, n, c.watching))(t).Next
 
 	random := rand.New(rand.NewPCG(1, 2))
 	now := time.Now().UnixNano()
@@ -69,7 +69,7 @@ func newLossCase(t *testing.T) *lossCase {
 	time.Sleep(time.Second)
 	c.mark, _ = takeSnapshot(t, n, 1, coord.NodeMark{})
 	exportToEnd(t, n, exportRequest("t", c.mark, coord.NodeMark{}))
-	must.Succeed(t, n.CloseSnapshot(t.Context(), c.mark, true))
+	must.Value(ask(t, n, coord.CloseSnapshotRequest{Mark: c.mark, Remember: true}))(t)
 	mustApply(t, n, pinnedKey, placeholder)
 
 	recordTenant(t, n, coord.TenantRecord{ID: "t"})
@@ -80,7 +80,7 @@ func newLossCase(t *testing.T) *lossCase {
 	must.Succeed(t, n.tasks.run(t.Context(), 0, n.saveProgress))
 
 	c.keys, _ = scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage})
-	c.changes = len(must.Value(n.Changes(t.Context(), c.watching))(t).Changes)
+	c.changes = len(must.Value(ask(t, n, c.watching))(t).Changes)
 	c.freed = n.space.Deleted.Load()
 	c.dirty = c.dirtySegments()
 	return c
@@ -124,7 +124,7 @@ func (c *lossCase) suffer(l *loss) {
 	}
 
 	if l.total {
-		must.Value(c.node.Clear(t.Context(), 1, "new"))(t)
+		must.Value(ask(t, c.node, coord.ClearRequest{Below: 1, UUID: "new"}))(t)
 	} else {
 		cutOut(t, c.node, l.keys.Start, l.keys.End)
 	}
@@ -158,8 +158,10 @@ func (c *lossCase) check(d derived) error {
 	case *hashTree:
 		all := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}}
 		return errors.Join(
-			c.same(func(n *Node) any { return must.Value(n.Checksums(t.Context(), all))(t) }),
-			c.same(func(n *Node) any { return must.Value(n.Sizes(t.Context(), []string{"t"}))(t) }),
+			c.same(func(n *Node) any { return must.Value(ask(t, n, all))(t) }),
+			c.same(func(n *Node) any {
+				return must.Value(ask(t, n, coord.SizesRequest{Keyspaces: []string{"t"}}))(t)
+			}),
 			n.Audit(t.Context()))
 	case *stampedKeys:
 		return unless(len(d.keyspaces()) >= len(c.rebuilt.stamped.keyspaces()), "a keyspace is not known")
@@ -172,7 +174,7 @@ func (c *lossCase) check(d derived) error {
 		promised := read(n, "with it").Promise != coord.NoPromise
 		return unless(promised != c.loss.total, fmt.Sprint("the key has a promise: ", promised))
 	case *changeLog:
-		page, err := n.Changes(t.Context(), c.watching)
+		page, err := ask(t, n, c.watching)
 		if errors.Is(err, coord.ErrChangesForgotten) {
 			return nil
 		}

@@ -4,6 +4,8 @@
 // from the records, such as the indexes and the hash tree, or is a little state of its own, such as the epoch.
 // derived.go lists both, and shows how to add an index. The package internal/layout lists the stored keys.
 //
+// Calls on keys enter at Node.Do, and all other requests at Node.Ask (ask.go).
+//
 // # Writing
 //
 // One goroutine, the committer, makes all changes. It decides on the waiting writes and commits them together
@@ -34,7 +36,7 @@
 // is built again in the background, and is not read until it is complete. The node's own state is written again from
 // memory, and so are its multi-key promises. A node that cannot read these at a start does not start.
 //
-// Node.Clear is the loss of all records. A coordinator asks for it if the disk is an outdated copy.
+// A coord.ClearRequest is the loss of all records. A coordinator asks for it if the disk is an outdated copy.
 //
 // The command "make test PART=node" tests this package.
 package pebble

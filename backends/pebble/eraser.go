@@ -103,18 +103,6 @@ type erasePass struct {
 
 var errOlderSnapshot = errors.New("a snapshot can still read the dead values")
 
-// Erase implements coord.Replica.
-func (n *Node) Erase(ctx context.Context, req coord.EraseRequest) (resp coord.EraseResponse, err error) {
-	err = cmp.Or(n.Unavailable(), n.disk.Check(req.Generation))
-	if err == nil {
-		resp, err = n.eraser.serve(ctx, req)
-	}
-	if err != nil {
-		return coord.EraseResponse{}, fmt.Errorf("erase dead values: %w", err)
-	}
-	return resp, nil
-}
-
 func (e *eraser) serve(ctx context.Context, req coord.EraseRequest) (resp coord.EraseResponse, err error) {
 	if req.Compact {
 		if err := e.tasks.run(ctx, 0, func(t *turn) error { return e.request(t, req.Settled) }); err != nil {

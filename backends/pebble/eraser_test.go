@@ -94,7 +94,7 @@ func (n *erasingNode) wantReadable(values [][]byte, want int) {
 
 func (n *erasingNode) settle() int64 {
 	now := n.opts.Wall().UnixNano()
-	must.Value(n.Erase(n.t.Context(), coord.EraseRequest{Settled: now}))(n.t)
+	must.Value(ask(n.t, n, coord.EraseRequest{Settled: now}))(n.t)
 	return now
 }
 
@@ -108,7 +108,7 @@ func (n *erasingNode) wantErased(before int64, want bool) {
 // compact keeps the node compacting until it is done, or for ten seconds.
 func (n *erasingNode) compact() (resp coord.EraseResponse) {
 	for range 100 {
-		resp = must.Value(n.Erase(n.t.Context(), coord.EraseRequest{Compact: true}))(n.t)
+		resp = must.Value(ask(n.t, n, coord.EraseRequest{Compact: true}))(n.t)
 		if resp.Failure != "" {
 			n.t.Fatal(resp.Failure)
 		}
@@ -138,7 +138,7 @@ func TestCompactionErasesDeadValues(t *testing.T) {
 		},
 		"cleared": func(n *erasingNode) {
 			n.sink()
-			must.Value(n.Clear(n.t.Context(), 1<<60, "new"))(n.t)
+			must.Value(ask(n.t, n, coord.ClearRequest{Below: 1 << 60, UUID: "new"}))(n.t)
 		},
 		"excised": func(n *erasingNode) {
 			n.sink()
@@ -203,7 +203,7 @@ func TestCompactionWaitsOnlyForOlderReaders(t *testing.T) {
 func TestRunningCompactionDoesNotStartOver(t *testing.T) {
 	withErasingNode(t, func(n *erasingNode) {
 		left := func(settled int64) int {
-			return must.Value(n.Erase(n.t.Context(), coord.EraseRequest{Compact: true, Settled: settled}))(n.t).Left
+			return must.Value(ask(n.t, n, coord.EraseRequest{Compact: true, Settled: settled}))(n.t).Left
 		}
 		dead := n.fill(10, 1)
 		n.fill(10, 2)

@@ -146,15 +146,14 @@ func (x *expirer) logExpiry(w *writer, key coord.Position) error {
 	return nil
 }
 
-// Strip implements coord.Replica. It strips a batch of values that have expired before the given Unix time
-// in nanoseconds. more is set if the caller should call again.
-func (n *Node) Strip(ctx context.Context, before int64) (more bool, err error) {
+// stripExpired serves a coord.StripRequest. It strips one batch of values.
+func (n *Node) stripExpired(ctx context.Context, req coord.StripRequest) (more bool, err error) {
 	if n.expiries.Last() < 0 {
-		return false, n.Unavailable() // No value has an expiry.
+		return false, nil // No value has an expiry.
 	}
 
 	// A value must have expired by the node's clock too, so that one wrong clock cannot destroy it.
-	end := expiry.Position{At: min(max(before, 0), expiry.After(n.opts.Wall()).At)}
+	end := expiry.Position{At: min(max(req.Before, 0), expiry.After(n.opts.Wall()).At)}
 	hasMore := make(chan bool, 1) // The task may still run after ctx has ended the call.
 	strip := func(w *writer) error {
 		more, err := n.expiries.Drain(end, func(e expiry.Position) error { return n.expirer.strip(w, e) })

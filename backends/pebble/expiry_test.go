@@ -34,7 +34,7 @@ func openWallNode(t *testing.T) *wallNode {
 func (w *wallNode) wantSize(want int) {
 	w.t.Helper()
 	time.Sleep(2 * countExpiredEvery)
-	if got, err := w.Sizes(w.t.Context(), []string{"t"}); err != nil || got[0].Live != int64(want) {
+	if got, err := ask(w.t, w, coord.SizesRequest{Keyspaces: []string{"t"}}); err != nil || got[0].Live != int64(want) {
 		w.t.Fatalf("at %d: size %v, error %v; want %d", w.wall.Load(), got, err, want)
 	}
 }
@@ -44,7 +44,7 @@ func (w *wallNode) strip(before int64) (calls int) {
 	w.t.Helper()
 	for more := true; more; calls++ {
 		var err error
-		if more, err = w.Strip(w.t.Context(), before); err != nil {
+		if more, err = ask(w.t, w, coord.StripRequest{Before: before}); err != nil {
 			w.t.Fatal(err)
 		}
 	}
@@ -227,7 +227,7 @@ func TestDeadFor(t *testing.T) {
 	want := func(age time.Duration, keys ...string) {
 		t.Helper()
 		age -= time.Microsecond // each commit has a time of its own, if only a nanosecond later
-		page, err := n.FindGarbage(t.Context(), coord.GarbageRequest{Span: ring.Everything(), DeadFor: age, Limit: 100})
+		page, err := ask(t, n, coord.GarbageRequest{Span: ring.Everything(), DeadFor: age, Limit: 100})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -53,7 +53,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 		_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(b)
 		return b
 	}
-	epoch := byName().Epoch
+	epoch := coord.OldestClusterVersion.FirstEpoch()
 	var shares []float64
 	for at, size := int64(0), int64(1); at < size && !t.Failed(); at = min(at+4000, max(size-100, at+100)) {
 		virtualtime.Test(t, func(t *testing.T) {
@@ -70,9 +70,10 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				Topology: []byte("topology"),
 				Tenants:  []coord.TenantRecord{{ID: "t"}},
 			}))
-			check(n.Floors(t.Context(), epoch, 0, []coord.LowWaterMark{{Range: 7, Timestamp: 1}}))
-			check(n.Changes(t.Context(), coord.ChangesRequest{Keyspace: "t", Limit: 1}))
-			check(n.Advance(t.Context(), 0, 0))
+			raise := coord.LowWaterMarksRequest{Raise: []coord.LowWaterMark{{Range: 7, Timestamp: 1}}}
+			check(coord.Ask(t.Context(), n, coord.Header{Epoch: epoch}, raise))
+			check(ask(t, n, coord.ChangesRequest{Keyspace: "t", Limit: 1}))
+			check(ask(t, n, coord.RaiseGenerationRequest{}))
 			for i := range keys {
 				v := testVersion(int64(i+2), value(i))
 				if i%2 == 0 {
@@ -95,7 +96,7 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			check(nil, err)
 			check(f.WriteAt([]byte("damaged"), at))
 			check(nil, f.Close())
-			if page, err := n.List(t.Context(), byName()); err == nil && len(page.Items) != keys {
+			if page, err := ask(t, n, byName()); err == nil && len(page.Items) != keys {
 				t.Errorf("damage at byte %d: a scan by name has %d keys and no error", at, len(page.Items))
 			}
 
@@ -103,14 +104,16 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 			who, err := n.Describe(t.Context())
 			check(nil, err)
 			shares = append(shares, ring.Share(who.Damaged))
-			if err := n.Discard(t.Context(), 1, who.Damaged); !errors.As(err, new(*coord.StaleRingError)) {
+			discard := coord.DiscardRequest{Spans: who.Damaged}
+			_, err = n.Ask(t.Context(), coord.Header{Epoch: 1}, discard)
+			if !errors.As(err, new(*coord.StaleRingError)) {
 				t.Errorf("discard at a former epoch: got error %v", err)
 			}
-			check(nil, n.Discard(t.Context(), epoch, nil))
+			check(coord.Ask(t.Context(), n, coord.Header{Epoch: epoch}, coord.DiscardRequest{}))
 			if got := n.Probe(); (got != nil) != (who.Damaged != nil) {
 				t.Errorf("damage at byte %d: the node reports %v, and the probe %v", at, who.Damaged, got)
 			}
-			check(nil, n.Discard(t.Context(), epoch, who.Damaged))
+			check(coord.Ask(t.Context(), n, coord.Header{Epoch: epoch}, coord.DiscardRequest{Spans: who.Damaged}))
 			time.Sleep(period + time.Second)
 			check(nil, n.Probe())
 			after := storedState(t, n)
@@ -152,7 +155,8 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				t.Errorf("damage at byte %d: a scan by name has %d of %d keys", at, len(named), left)
 			}
 			time.Sleep(2 * period)
-			if sizes, err := n.Sizes(t.Context(), []string{"t"}); err != nil || sizes[0].Live != live {
+			measure := coord.SizesRequest{Keyspaces: []string{"t"}}
+			if sizes, err := ask(t, n, measure); err != nil || sizes[0].Live != live {
 				t.Errorf("damage at byte %d: after the expiry, the size is %v, error %v, want %d", at, sizes, err, live)
 			}
 			check(nil, n.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))

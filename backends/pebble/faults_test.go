@@ -513,7 +513,7 @@ func TestNodeWithoutItsDirectoryStops(t *testing.T) {
 // after a restart, until its disk is accepted.
 func TestForfeitedGenerationIsRemembered(t *testing.T) {
 	n := openTestNode(t, NodeOptions{Sync: true})
-	generation, err := n.Advance(t.Context(), 0, 0)
+	generation, err := ask(t, n, coord.RaiseGenerationRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -526,13 +526,13 @@ func TestForfeitedGenerationIsRemembered(t *testing.T) {
 	}
 
 	n.CheckLostCommits("", math.MaxInt64)
-	_, err = n.Advance(t.Context(), 0, 0) // it runs after the commit of CheckLostCommits
+	_, err = ask(t, n, coord.RaiseGenerationRequest{}) // it runs after the commit of CheckLostCommits
 	expectRejected("raise the generation", err)
 	expectRejected("read", read())
 	n = reopen(t, n)
 	expectRejected("read after a restart", read())
 
-	if _, err := n.Advance(t.Context(), 0, generation+1); err != nil {
+	if _, err := ask(t, n, coord.RaiseGenerationRequest{AtLeast: generation + 1}); err != nil {
 		t.Fatal(err)
 	}
 	if err := read(); err != nil {

@@ -1,7 +1,6 @@
 package pebble
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -28,9 +27,9 @@ const (
 	maxForgetKeyspaces = 4096
 )
 
-// Forget implements coord.Replica.
-func (n *Node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.ForgetResponse, error) {
-	if err := n.raiseHorizon(ctx, &req); err != nil {
+// forget serves a coord.ForgetRequest.
+func (n *Node) forget(ctx context.Context, h coord.Header, req coord.ForgetRequest) (coord.ForgetResponse, error) {
+	if err := n.raiseHorizon(ctx, h, &req); err != nil {
 		return coord.ForgetResponse{}, fmt.Errorf("forget stamped keys: %w", err)
 	}
 	if len(req.Keyspaces) > 0 {
@@ -42,25 +41,17 @@ func (n *Node) Forget(ctx context.Context, req coord.ForgetRequest) (coord.Forge
 	for at := range n.lowWaterMarks {
 		resp.Highest = max(resp.Highest, n.lowWaterMarks[at].Load())
 	}
-	return resp, n.epoch.check(req.Epoch)
+	return resp, n.epoch.check(h.Epoch)
 }
 
 // raiseHorizon returns when the horizon that a request needs is durable.
-func (n *Node) raiseHorizon(ctx context.Context, req *coord.ForgetRequest) error {
+func (n *Node) raiseHorizon(ctx context.Context, h coord.Header, req *coord.ForgetRequest) error {
 	// The horizon covers whatever is dropped. Otherwise a late retry would find no record, and repeat its write.
 	to := max(req.Raise, req.Drop)
-
-	// The promise counts for a majority only if the caller knows this disk and the current ring.
-	if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
-		return err
-	}
-	if err := n.ensureEpoch(ctx, req.Epoch); err != nil {
-		return err
-	}
 	if to <= n.horizon.current.Load() {
 		return nil
 	}
-	return n.tasks.run(ctx, req.Epoch, func(t *turn) error { return n.horizon.raise(t, to) })
+	return n.tasks.run(ctx, h.Epoch, func(t *turn) error { return n.horizon.raise(t, to) })
 }
 
 // horizon is a Paxos promise for all stamped keys that end up to it.

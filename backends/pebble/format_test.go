@@ -3,7 +3,6 @@ package pebble
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/hex"
 	"errors"
 	"flag"
@@ -247,21 +246,21 @@ func fillKeyspace(t *testing.T, n *Node, keyspace string, keys int) (positions [
 
 func scanToEnd(t *testing.T, n *Node, req coord.ScanRequest) (found []coord.Position, pages int) {
 	t.Helper()
-	return readToEnd(t, n.Scan, &req, &req.After)
+	return readToEnd(t, n, &req, &req.After)
 }
 
 func listToEnd(t *testing.T, n *Node, req coord.ListRequest) (found []coord.Position, pages int) {
 	t.Helper()
-	return readToEnd(t, n.List, &req, &req.After)
+	return readToEnd(t, n, &req, &req.After)
 }
 
 // readToEnd returns the keys of all pages of a request. after points to the request's position.
-func readToEnd[Request any](
-	t *testing.T, read func(context.Context, Request) (coord.ScanPage, error), req *Request, after **coord.Position,
+func readToEnd[Request coord.Request[coord.ScanPage]](
+	t *testing.T, node coord.Asker, req *Request, after **coord.Position,
 ) (found []coord.Position, pages int) {
 	t.Helper()
 	for pages = 1; ; pages++ {
-		page, err := read(t.Context(), *req)
+		page, err := ask[coord.ScanPage](t, node, *req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -346,7 +345,7 @@ func TestIndexEntriesEndWithTheirRecords(t *testing.T) {
 	if got := indexEntries(t, n); got != 7 {
 		t.Errorf("%d entries for 7 keys", got)
 	}
-	if _, err := n.Clear(t.Context(), 1, "new"); err != nil {
+	if _, err := ask(t, n, coord.ClearRequest{Below: 1, UUID: "new"}); err != nil {
 		t.Fatal(err)
 	}
 	if got := indexEntries(t, n); got != 0 {

@@ -16,17 +16,13 @@ import (
 // long for a slow replica, and drops nothing without it.
 const maxLookupTime = 250 * time.Millisecond
 
-// FindGarbage implements coord.Replica.
-func (n *Node) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
-	if req.DeadFor == 0 {
-		return coord.ScanPage{}, invalidScan("a search for garbage needs a grace period")
-	}
-
+// findGarbage serves a coord.GarbageRequest.
+func (n *Node) findGarbage(ctx context.Context, h coord.Header, req coord.GarbageRequest) (coord.ScanPage, error) {
 	b := &garbagePage{req: &req, pins: n.pins.Pins}
 	b.pageBuilder = pageBuilder{
 		filter: keyFilter{keyspace: req.Keyspace, prefix: req.Prefix}, limit: req.Limit, refine: b.onlyGarbage,
 	}
-	return n.readPage(ctx, scanslots.Background, req.Epoch, req.Generation, &b.pageBuilder, func() error {
+	return n.readPage(ctx, scanslots.Background, h, &b.pageBuilder, func() error {
 		if req.Keyspace != "" {
 			return b.walk(ctx, n.records) // The search for a single placeholder is faster without the index.
 		}
@@ -36,7 +32,7 @@ func (n *Node) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord
 	})
 }
 
-// garbagePage builds the page of FindGarbage.
+// garbagePage builds the page of findGarbage.
 type garbagePage struct {
 	pageBuilder
 	req  *coord.GarbageRequest
@@ -58,7 +54,7 @@ func (b *garbagePage) onlyGarbage(item *coord.ScanItem, rec *record) (listed boo
 	return listed
 }
 
-// deadFor returns how long an item has been deleted or expired, or 0, and whether FindGarbage lists the item.
+// deadFor returns how long an item has been deleted or expired, or 0, and whether findGarbage lists the item.
 // Package garbage must index whatever can be listed.
 func (b *garbagePage) deadFor(item *coord.ScanItem, storedAt time.Duration) (dead time.Duration, listed bool) {
 	req := b.req

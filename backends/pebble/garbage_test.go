@@ -84,7 +84,7 @@ func (n *agingNode) writeMixture(r *rand.Rand) {
 
 // wantNoEntriesAfterDrops drops all records, and checks that no entry outlives them.
 func (n *agingNode) wantNoEntriesAfterDrops() {
-	page := must.Value(n.Scan(n.t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(n.t)
+	page := must.Value(ask(n.t, n, coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(n.t)
 	for _, item := range page.Items {
 		n.send(coord.CallDrop, item.Position, coord.Version{Head: item.Head})
 	}
@@ -99,7 +99,7 @@ func garbageScan() coord.GarbageRequest {
 
 func (n *agingNode) allGarbage(req coord.GarbageRequest) []coord.Position {
 	n.t.Helper()
-	found, _ := readToEnd(n.t, n.FindGarbage, &req, &req.After)
+	found, _ := readToEnd(n.t, n, &req, &req.After)
 	return found
 }
 
@@ -159,7 +159,7 @@ func TestCollectionReadsOnlyDueRecords(t *testing.T) {
 	}
 	n.elapsed.advance(time.Minute)
 
-	page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t)
+	page := must.Value(ask(t, n, garbageScan()))(t)
 	if len(page.Items) != 1 || page.Visited != 1 || page.Next != nil || page.OldestUnlisted != time.Minute {
 		t.Errorf("got %+v, want one visited record, and tombstones of one minute", page)
 	}
@@ -181,10 +181,10 @@ func TestSlowDiskShortensThePagesOfACollection(t *testing.T) {
 		defer disk.delay.Store(0)
 		req := garbageScan()
 		req.DeadFor = time.Millisecond
-		if page := must.Value(n.FindGarbage(t.Context(), req))(t); len(page.Items) == keys {
+		if page := must.Value(ask(t, n, req))(t); len(page.Items) == keys {
 			t.Error("one page has waited for all records")
 		}
-		if found, _ := readToEnd(t, n.FindGarbage, &req, &req.After); len(found) != keys {
+		if found, _ := readToEnd(t, n, &req, &req.After); len(found) != keys {
 			t.Errorf("the pages have %d keys, want %d", len(found), keys)
 		}
 	})
@@ -197,7 +197,7 @@ func TestWrongClockCollectsNothingEarly(t *testing.T) {
 		n.elapsed.advance(time.Hour)
 		n.skew.advance(skew)
 
-		page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t)
+		page := must.Value(ask(t, n, garbageScan()))(t)
 		if len(page.Items) != 0 || page.OldestUnlisted.Round(time.Second) != time.Hour {
 			t.Errorf("with a skew of %v: got %+v, want an unlisted tombstone of one hour", skew, page)
 		}
@@ -215,11 +215,11 @@ func TestCollectionWalksOnlyWhereManyEntriesAreDue(t *testing.T) {
 		}
 	})
 
-	if page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t); page.Visited != 0 {
+	if page := must.Value(ask(t, n, garbageScan()))(t); page.Visited != 0 {
 		t.Errorf("%d records were visited while the entries are young", page.Visited)
 	}
 	n.elapsed.advance(3 * time.Hour)
-	if page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t); page.Visited != 3 || len(page.Items) != 0 {
+	if page := must.Value(ask(t, n, garbageScan()))(t); page.Visited != 3 || len(page.Items) != 0 {
 		t.Errorf("got %+v, want a walk over the three live records", page)
 	}
 }
@@ -236,7 +236,7 @@ func TestStaleGarbageEntryListsNothing(t *testing.T) {
 	mustApply(t, n.Node, "k", deletion(n.now()))
 	storeRaw(t, n.Node, stale, nil)
 
-	if page := must.Value(n.FindGarbage(t.Context(), garbageScan()))(t); page.Visited != 1 || len(page.Items) != 0 {
+	if page := must.Value(ask(t, n, garbageScan()))(t); page.Visited != 1 || len(page.Items) != 0 {
 		t.Errorf("got %+v, want the young tombstone visited but not listed", page)
 	}
 }

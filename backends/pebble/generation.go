@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/diskstate"
+	"github.com/pairdb/coordinator/coord"
 )
 
 // diskState is the identity of the data directory, and the numbers that expose an older copy of it.
@@ -70,11 +71,11 @@ func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	})
 }
 
-// Advance implements coord.Replica.
-func (n *Node) Advance(ctx context.Context, expected, minGeneration uint64) (uint64, error) {
+// raiseGeneration serves a coord.RaiseGenerationRequest.
+func (n *Node) raiseGeneration(ctx context.Context, req coord.RaiseGenerationRequest) (uint64, error) {
 	raise := func(t *turn) error {
 		current := n.disk.State()
-		next, err := current.Raise(expected, minGeneration, t.changed)
+		next, err := current.Raise(req.Known, req.AtLeast, t.changed)
 		if next == current {
 			return err // The disk is older than expected, or needs no new generation.
 		}
@@ -90,11 +91,11 @@ func (n *Node) Advance(ctx context.Context, expected, minGeneration uint64) (uin
 	return n.disk.State().Generation, nil
 }
 
-// Clear implements coord.Replica.
-func (n *Node) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
+// clearOlder serves a coord.ClearRequest.
+func (n *Node) clearOlder(ctx context.Context, req coord.ClearRequest) (bool, error) {
 	var cleared bool
 	err := n.tasks.run(ctx, 0, func(t *turn) (err error) {
-		cleared, err = n.clearDisk(t, below, uuid)
+		cleared, err = n.clearDisk(t, req.Below, req.UUID)
 		return err
 	})
 	if err != nil {

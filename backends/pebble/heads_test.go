@@ -24,9 +24,9 @@ import (
 func wantListedHeads(t *testing.T, n *Node, when string) int {
 	t.Helper()
 	all := coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: coord.MaxScanPage}
-	want := must.Value(n.Scan(t.Context(), all))(t).Items
+	want := must.Value(ask(t, n, all))(t).Items
 	slices.SortFunc(want, func(a, b coord.ScanItem) int { return coord.ByName.Compare(a.Position, b.Position) })
-	if got := must.Value(n.List(t.Context(), byName()))(t).Items; !reflect.DeepEqual(got, want) {
+	if got := must.Value(ask(t, n, byName()))(t).Items; !reflect.DeepEqual(got, want) {
 		t.Fatalf("%s: the %d listed versions differ from the %d records", when, len(got), len(want))
 	}
 	return len(want)
@@ -38,7 +38,7 @@ func TestListingReadsNoRecords(t *testing.T) {
 		n, disk := openColdNode(t, 2000, 1<<10)
 		req := byName()
 		req.Limit = 1
-		must.Value(n.List(t.Context(), req))(t) // The first scan opens the table.
+		must.Value(ask(t, n, req))(t) // The first scan opens the table.
 
 		req.Limit = pageKeys
 		for i, filter := range []coord.ValueFilter{coord.AllValues, coord.CheapValues, coord.NoValues} {
@@ -71,7 +71,7 @@ func TestListingNeitherShowsNorAwaitsAnUnsyncedCommit(t *testing.T) {
 		synctest.Wait()
 		var listed []coord.ScanItem
 		go func() {
-			page, _ := n.List(t.Context(), byName())
+			page, _ := ask(t, n, byName())
 			listed = page.Items
 		}()
 		synctest.Wait()

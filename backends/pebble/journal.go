@@ -42,12 +42,11 @@ func (j *nodeJournal) load(*pebble.DB, *writer) error {
 func (j *nodeJournal) save(*writer)        {}
 func (j *nodeJournal) lose(*writer, *loss) {} // The tokens of lost records only cost a reader a lookup.
 
-// Journal implements coord.Replica.
-func (n *Node) Journal(ctx context.Context, req coord.JournalRequest) (entries []coord.JournalEntry, err error) {
-	if err := checkLimit(req.Limit); err != nil {
-		return nil, err
-	}
-	err = n.inSlot(ctx, scanslots.Background, req.Epoch, req.Generation, func() error {
+// readJournal serves a coord.JournalRequest.
+func (n *Node) readJournal(
+	ctx context.Context, h coord.Header, req coord.JournalRequest,
+) (entries []coord.JournalEntry, err error) {
+	err = n.inSlot(ctx, scanslots.Background, h, func() error {
 		if !n.records.findsTokens(req.Keyspace) {
 			return coord.ErrIndexIncomplete // Each token that the caller looked up would cost a scan of the whole span.
 		}
@@ -57,14 +56,10 @@ func (n *Node) Journal(ctx context.Context, req coord.JournalRequest) (entries [
 	return entries, err
 }
 
-// ExportSnapshot implements coord.Replica.
-func (n *Node) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
-	if req.Snapshot == 0 || req.Keyspace == "" {
-		return coord.ScanPage{}, invalidScan("an export needs a snapshot and a keyspace")
-	}
-
+// exportSnapshot serves a coord.SnapshotRequest.
+func (n *Node) exportSnapshot(ctx context.Context, h coord.Header, req coord.SnapshotRequest) (coord.ScanPage, error) {
 	b := newExportPage(&req)
-	return n.readPage(ctx, scanslots.Background, 0, req.Generation, b, func() error {
+	return n.readPage(ctx, scanslots.Background, h, b, func() error {
 		return n.snapshots.Read(req.Snapshot, func(snap *snapshot.Snapshot) error {
 			return n.journal.export(ctx, snap, &req, b)
 		})
@@ -183,14 +178,4 @@ func (s *records) walkTokens(
 		}
 	}
 	return true, nil
-}
-
-// ascending reports whether each token is higher than the previous one.
-func ascending(tokens []ring.Token) bool {
-	for i := 1; i < len(tokens); i++ {
-		if tokens[i] <= tokens[i-1] {
-			return false
-		}
-	}
-	return true
 }

@@ -21,7 +21,7 @@ func exportRequest(keyspace string, of, since coord.NodeMark) coord.SnapshotRequ
 
 func exportToEnd(t *testing.T, n *Node, req coord.SnapshotRequest) (found []coord.Position, pages int) {
 	t.Helper()
-	return readToEnd(t, n.ExportSnapshot, &req, &req.After)
+	return readToEnd(t, n, &req, &req.After)
 }
 
 // shrinkJournal gives a node that has just started a journal for about 25 keys.
@@ -92,7 +92,7 @@ func (r *journalRun) export(req coord.SnapshotRequest) (complete bool) {
 	var got []coord.Position
 	for r.IntN(20) != 0 {
 		req.Limit = 1 + r.IntN(8)
-		page, err := r.node.ExportSnapshot(r.t.Context(), req)
+		page, err := ask(r.t, r.node, req)
 		if err != nil {
 			r.t.Fatal(err)
 		}

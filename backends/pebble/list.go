@@ -8,31 +8,10 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// List implements coord.Replica.
-func (n *Node) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	return n.list(ctx, &req, coord.Claim{})
-}
-
-// ClaimRange implements coord.Replica.
-func (n *Node) ClaimRange(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
-	if !claim.Valid() || req.Order == coord.ByToken {
-		return coord.ScanPage{}, invalidScan("a claim needs a transaction, a duration and an order by name")
-	}
-	return n.list(ctx, &req, claim)
-}
-
-// EndClaims implements coord.Replica. Writers wait for it, so it does not queue behind scans.
-func (n *Node) EndClaims(_ context.Context, keyspace string, transaction coord.Since) error {
-	n.claims.EndIntervals(keyspace, transaction)
-	return nil
-}
-
 // list reads a page of a listing, and claims its range unless the claim is zero.
-func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
-	if req.Keyspace == "" || req.Order > coord.ByNameReversed {
-		return coord.ScanPage{}, invalidScan("a listing needs a keyspace and an order")
-	}
-
+func (n *Node) list(
+	ctx context.Context, h coord.Header, req *coord.ListRequest, claim coord.Claim,
+) (coord.ScanPage, error) {
 	// Tenants and background work take turns, so that none of them can starve the others.
 	owner := scanslots.Background
 	if req.ForClient {
@@ -40,7 +19,7 @@ func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Cla
 	}
 
 	b := n.newListingPage(req)
-	return n.readPage(ctx, owner, req.Epoch, req.Generation, &b.pageBuilder, func() error {
+	return n.readPage(ctx, owner, h, &b.pageBuilder, func() error {
 		if !b.byName {
 			return n.records.walkFiltered(ctx, n.db, b.filter, req.Span, req.After, b.visit)
 		}
@@ -56,7 +35,7 @@ func (n *Node) list(ctx context.Context, req *coord.ListRequest, claim coord.Cla
 	})
 }
 
-// listingPage builds the page of List.
+// listingPage builds the page of a listing.
 type listingPage struct {
 	pageBuilder
 	promises *multiKeyPromises

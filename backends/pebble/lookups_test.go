@@ -153,7 +153,7 @@ func TestValuesOfAPageAreReadSideBySide(t *testing.T) {
 		req.Limit = keys
 		pages := make(chan coord.ScanPage)
 		go func() {
-			page, err := n.List(t.Context(), req)
+			page, err := ask(t, n, req)
 			if err != nil || len(page.Items) != keys {
 				t.Errorf("%d items, error %v", len(page.Items), err)
 			}

@@ -68,26 +68,11 @@ func (m *lowWaterMarks) load(db *pebble.DB, _ *writer) error {
 	})
 }
 
-// Floors implements coord.Replica. It raises the given marks, and then returns all marks.
-func (n *Node) Floors(
-	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
+// exchangeLowWaterMarks serves a coord.LowWaterMarksRequest.
+func (n *Node) exchangeLowWaterMarks(
+	ctx context.Context, h coord.Header, req coord.LowWaterMarksRequest,
 ) ([]coord.LowWaterMark, error) {
-	for _, r := range raise {
-		if int(r.Range) >= len(n.lowWaterMarks) || r.Timestamp <= 0 {
-			return nil, fmt.Errorf("%w: raise low-water mark of range %d to %d",
-				coord.ErrReplicaRejected, r.Range, r.Timestamp)
-		}
-	}
-
-	// An outdated disk may lack marks. A node that is still at an older epoch could make promises after responding.
-	err := n.disk.Check(generation)
-	if err == nil {
-		err = n.ensureEpoch(ctx, epoch)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("low-water marks: %w", err)
-	}
-	if err := n.raiseLowWaterMarks(ctx, epoch, raise); err != nil {
+	if err := n.raiseLowWaterMarks(ctx, h.Epoch, req.Raise); err != nil {
 		return nil, fmt.Errorf("raise low-water marks: %w", err)
 	}
 
@@ -99,7 +84,7 @@ func (n *Node) Floors(
 			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}
 	}
-	return all, n.epoch.check(epoch) // The ring may have changed during the call.
+	return all, n.epoch.check(h.Epoch) // The ring may have changed during the call.
 }
 
 // raiseLowWaterMarks raises marks in one commit.

@@ -1,7 +1,6 @@
 package pebble
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -171,11 +170,13 @@ func (d *promiseDisk) Cover(key *coord.Position, cover acceptor.Cover) {
 	}
 }
 
-// OpenPromises implements coord.Replica. It takes a turn, and writes nothing but a new epoch.
-func (n *Node) OpenPromises(ctx context.Context, req coord.PromisesRequest) (coord.OpenPromises, error) {
+// openPromises serves a coord.PromisesRequest. It takes a turn, and writes nothing but a new epoch.
+func (n *Node) openPromises(
+	ctx context.Context, h coord.Header, req coord.PromisesRequest,
+) (coord.OpenPromises, error) {
 	var open coord.OpenPromises
 	list := func(t *turn) error {
-		if err := cmp.Or(n.Unavailable(), n.epoch.check(req.Epoch), n.disk.Check(req.Generation)); err != nil {
+		if err := n.recheck(h); err != nil {
 			return err
 		}
 		now := t.tick().Clock
@@ -183,7 +184,7 @@ func (n *Node) OpenPromises(ctx context.Context, req coord.PromisesRequest) (coo
 		open = n.multiKey.Open(now)
 		return nil
 	}
-	if err := n.tasks.run(ctx, req.Epoch, list); err != nil {
+	if err := n.tasks.run(ctx, h.Epoch, list); err != nil {
 		return coord.OpenPromises{}, fmt.Errorf("list promises: %w", err)
 	}
 

@@ -22,7 +22,7 @@ import (
 // byName returns a listing of the keyspace "t".
 func byName() coord.ListRequest {
 	return coord.ListRequest{
-		Epoch: coord.OldestClusterVersion.FirstEpoch(), Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage,
+		Keyspace: "t", Order: coord.ByName, Limit: coord.MaxScanPage,
 	}
 }
 
@@ -49,7 +49,7 @@ func TestMalformedEntryFailsAListingUntilItsKeyChanges(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	mustApply(t, n, "k", testVersion(1, nil))
 	storeRaw(t, n, []byte("nt\x00k"), []byte("mark"))
-	_, err := n.List(t.Context(), byName())
+	_, err := ask(t, n, byName())
 	if !errors.Is(err, coord.ErrCorrupt) || strings.Contains(err.Error(), `"k"`) {
 		t.Errorf("got error %v, want one that does not name the key", err)
 	}
@@ -81,7 +81,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			}
 			wantIncomplete := func(when string) {
 				t.Helper()
-				page, err := n.List(t.Context(), byName())
+				page, err := ask(t, n, byName())
 				if !errors.Is(err, coord.ErrIndexIncomplete) || n.Stats().IndexedByName {
 					t.Fatalf("%s: %d items, error %v", when, len(page.Items), err)
 				}
@@ -126,7 +126,7 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 			}
 			want := keys - 10
 			if cleared {
-				if _, err := n.Clear(t.Context(), 1, "new"); err != nil {
+				if _, err := ask(t, n, coord.ClearRequest{Below: 1, UUID: "new"}); err != nil {
 					t.Fatal(err)
 				}
 				want = len(fillKeyspace(t, n, "t", 20))
@@ -151,11 +151,12 @@ func (i interruption) Err() error {
 func TestScanByNameFailsIfAKeyMovesAway(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	last := slices.MaxFunc(fillKeyspace(t, n, "t", checkEvery+10), coord.ByName.Compare)
-	page, err := n.List(interruption{t.Context(), func() {
+	page, err := coord.Ask(interruption{t.Context(), func() {
 		do(n, &coord.Call{
-			Kind: coord.CallDrop, Epoch: byName().Epoch + 1, Keyspace: "t", Key: last.Key, Version: testVersion(1, nil),
+			Kind: coord.CallDrop, Epoch: coord.OldestClusterVersion.FirstEpoch() + 1,
+			Keyspace: "t", Key: last.Key, Version: testVersion(1, nil),
 		})
-	}}, byName())
+	}}, n, coord.Header{}, byName())
 	if !errors.As(err, new(*coord.StaleRingError)) {
 		t.Errorf("got %d keys and error %v, want a stale ring", len(page.Items), err)
 	}
@@ -199,7 +200,7 @@ func TestScanWaitsOnlyForItsOwnersSlots(t *testing.T) {
 	} {
 		// A scan of an empty keyspace notices the cancellation only if it has to wait.
 		req := coord.ListRequest{Keyspace: c.keyspace, ForClient: c.forClient, Order: coord.ByName, Limit: 1}
-		if _, err := n.List(impatient, req); (err != nil) != c.waits {
+		if _, err := coord.Ask(impatient, n, coord.Header{}, req); (err != nil) != c.waits {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

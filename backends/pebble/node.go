@@ -306,7 +306,7 @@ func (n *Node) hasDamagedKeys() bool {
 	return tables > 0 && n.scrubber.DamagedSpans() != nil
 }
 
-// Describe implements coord.Replica. The number of keys is exact. The number of bytes comes from the hash tree,
+// Describe serves a coord.DescribeRequest. The number of keys is exact. The number of bytes comes from the hash tree,
 // and is the size of the files while that tree is being built.
 func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	if err := ctx.Err(); err != nil {
@@ -337,13 +337,13 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	}, nil
 }
 
-// Sizes implements coord.Replica. The sizes are exact, except for values that have just expired, and while the node
+// sizes serves a coord.SizesRequest. The sizes are exact, except for values that have just expired, and while the node
 // holds keys of other replicas (see hashtree.Tree.SizesWithin).
-func (n *Node) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
-	if err := cmp.Or(ctx.Err(), n.Unavailable()); err != nil {
+func (n *Node) sizes(ctx context.Context, req coord.SizesRequest) ([]coord.Usage, error) {
+	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: sizes of keyspaces on node %s: %w", coord.ErrReplicaUnavailable, n.opts.ID, err)
 	}
-	sizes, known := n.ownedSizes(keyspaces)
+	sizes, known := n.ownedSizes(req.Keyspaces)
 	if !known {
 		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
 	}

@@ -1,7 +1,6 @@
 package pebble
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,8 +21,8 @@ const (
 
 var errTenantDeleted = fmt.Errorf("%w: the tenant was deleted", coord.ErrReplicaRejected)
 
-// Prune implements coord.Replica. It reads the heads in the index by name, and a record only if its head is missing.
-func (n *Node) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
+// prune serves a coord.PruneRequest. It reads the heads in the index by name, and a record only if its head is missing.
+func (n *Node) prune(ctx context.Context, h coord.Header, req coord.PruneRequest) (coord.PruneResponse, error) {
 	if err := checkPrune(&req); err != nil {
 		return coord.PruneResponse{}, fmt.Errorf("prune: %w: %w: %w",
 			coord.ErrReplicaRejected, coord.ErrInvalidRequest, err)
@@ -38,7 +37,7 @@ func (n *Node) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneRe
 		if err := n.epoch.check(req.Topology.Epoch); err != nil {
 			return err
 		}
-		if err := cmp.Or(n.Unavailable(), n.disk.Check(req.Generation)); err != nil {
+		if err := n.recheck(h); err != nil {
 			return err
 		}
 		return step.run(t)

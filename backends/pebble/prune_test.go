@@ -34,7 +34,7 @@ func pruneToEnd(t *testing.T, n *Node, req coord.PruneRequest) (dropped int64) {
 	t.Helper()
 	req.Topology = prunedTopology()
 	for req.Keyspace = "t"; req.Keyspace == "t"; {
-		resp := must.Value(n.Prune(t.Context(), req))(t)
+		resp := must.Value(ask(t, n, req))(t)
 		if resp.Dropped > maxPruneDrops {
 			t.Errorf("one step has dropped %d keys", resp.Dropped)
 		}
@@ -149,15 +149,17 @@ func TestWrongPruneDropsNothing(t *testing.T) {
 		"an older epoch":      func(r *coord.PruneRequest) { r.Topology.Epoch-- },
 		"another cluster":     func(r *coord.PruneRequest) { r.Topology.Cluster = "other" },
 		"another ring":        func(r *coord.PruneRequest) { r.Topology.Ring++ },
-		"a newer disk":        func(r *coord.PruneRequest) { r.Generation = 1 << 62 },
 		"an older factor":     func(r *coord.PruneRequest) { r.Since-- },
 		"an unknown deletion": func(r *coord.PruneRequest) { r.Deleted = true },
 	} {
 		req := right
 		spoil(&req)
-		if _, err := n.Prune(t.Context(), req); n.Stats().Keys != 10 {
+		if _, err := ask(t, n, req); n.Stats().Keys != 10 {
 			t.Fatalf("a request with %s has dropped keys; error %v", name, err)
 		}
+	}
+	if _, err := n.Ask(t.Context(), coord.Header{Generation: 1 << 62}, right); n.Stats().Keys != 10 {
+		t.Fatalf("a request for a newer disk has dropped keys; error %v", err)
 	}
 	if dropped := pruneToEnd(t, n, right); dropped != 10 {
 		t.Errorf("the right request has dropped %d keys, want 10", dropped)

@@ -106,7 +106,8 @@ func TestReclaimOnHangingDisk(t *testing.T) {
 
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
-				_, err := n.Floors(ctx, 0, 0, []coord.LowWaterMark{{Timestamp: 1}})
+				raise := coord.LowWaterMarksRequest{Raise: []coord.LowWaterMark{{Timestamp: 1}}}
+				_, err := coord.Ask(ctx, n, coord.Header{}, raise)
 				if (err == nil) != tc.commits {
 					t.Errorf("a commit during the hang: got error %v, want success %t", err, tc.commits)
 				}

@@ -2,7 +2,6 @@ package pebble
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -115,16 +114,12 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 	return layout.Explain(it.Error()) // A damaged block also ends the loop, and must not pass for the end of the range.
 }
 
-// beginScan waits for the owner's turn (see package scanslots), and checks that the caller's epoch and expected disk
-// generation are valid. The caller must call the returned function.
-func (n *Node) beginScan(ctx context.Context, owner string, epoch, generation uint64) (end func(), err error) {
+// beginScan waits for the owner's turn (see package scanslots). The caller must call the returned function.
+func (n *Node) beginScan(ctx context.Context, owner string, h coord.Header) (end func(), err error) {
 	if err := n.calls.scans.Acquire(ctx, owner); err != nil {
 		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
 	}
-	if err = cmp.Or(n.Unavailable(), n.disk.Check(generation)); err == nil {
-		err = n.ensureEpoch(ctx, epoch)
-	}
-	if err != nil {
+	if err := n.recheck(h); err != nil {
 		n.calls.scans.Release(owner)
 		return nil, err
 	}
@@ -136,8 +131,8 @@ func (n *Node) beginScan(ctx context.Context, owner string, epoch, generation ui
 }
 
 // inSlot calls read between beginScan and its end, and gives the errors their meaning for a coordinator.
-func (n *Node) inSlot(ctx context.Context, owner string, epoch, generation uint64, read func() error) error {
-	end, err := n.beginScan(ctx, owner, epoch, generation)
+func (n *Node) inSlot(ctx context.Context, owner string, h coord.Header, read func() error) error {
+	end, err := n.beginScan(ctx, owner, h)
 	if err != nil {
 		return fmt.Errorf("scan: %w", err)
 	}
@@ -150,17 +145,14 @@ func (n *Node) inSlot(ctx context.Context, owner string, epoch, generation uint6
 	if err != nil {
 		return fmt.Errorf("%w: scan: %w", coord.ErrReplicaUnavailable, err)
 	}
-	return n.epoch.check(epoch) // Keys may have left the node during the scan, if the ring has changed.
+	return n.epoch.check(h.Epoch) // Keys may have left the node during the scan, if the ring has changed.
 }
 
 // readPage calls fill in the owner's turn, and returns the page that fill has built with b.
 func (n *Node) readPage(
-	ctx context.Context, owner string, epoch, generation uint64, b *pageBuilder, fill func() error,
+	ctx context.Context, owner string, h coord.Header, b *pageBuilder, fill func() error,
 ) (page coord.ScanPage, err error) {
-	if err := checkLimit(b.limit); err != nil {
-		return page, err
-	}
-	err = n.inSlot(ctx, owner, epoch, generation, func() error {
+	err = n.inSlot(ctx, owner, h, func() error {
 		b.clock = n.clock
 		b.now = n.clock.now()
 		b.wall = n.opts.Wall()
@@ -174,46 +166,19 @@ func (n *Node) readPage(
 	return page, err
 }
 
-// checkLimit rejects a request for no items, or for too many.
-func checkLimit(limit int) error {
-	if limit < 1 || limit > coord.MaxScanPage {
-		return invalidScan(fmt.Sprintf("limit %d", limit))
-	}
-	return nil
-}
-
-// invalidScan returns the error for a malformed request.
-func invalidScan(reason string) error {
-	return fmt.Errorf("%w: %w: %s", coord.ErrReplicaRejected, coord.ErrInvalidRequest, reason)
-}
-
-// Scan implements coord.Replica.
-func (n *Node) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if len(req.Tokens) > coord.MaxScanPage || !ascending(req.Tokens) {
-		reason := fmt.Sprintf("a scan takes at most %d tokens, in ascending order", coord.MaxScanPage)
-		return coord.ScanPage{}, invalidScan(reason)
-	}
-
+// scan serves a coord.ScanRequest.
+func (n *Node) scan(ctx context.Context, h coord.Header, req coord.ScanRequest) (coord.ScanPage, error) {
 	b := &pageBuilder{
 		filter: keyFilter{keyspace: req.Keyspace},
 		limit:  req.Limit, maxValueBytes: req.ValueBytes, values: req.ValueFilter,
 	}
-	return n.readPage(ctx, scanslots.Background, req.Epoch, req.Generation, b, func() error {
+	return n.readPage(ctx, scanslots.Background, h, b, func() error {
 		if len(req.Tokens) == 0 || !n.records.findsTokens(req.Keyspace) {
 			return n.records.walk(ctx, n.db, req, b.visit)
 		}
 		_, err := n.records.walkTokens(ctx, n.db, &req, req.Tokens, b.visit)
 		return err
 	})
-}
-
-// Incarnation implements coord.Replica.
-func (n *Node) Incarnation(ctx context.Context, epoch, generation uint64) (incarnation uint64, err error) {
-	err = n.inSlot(ctx, scanslots.Background, epoch, generation, func() error {
-		incarnation = n.clock.incarnation
-		return nil
-	})
-	return incarnation, err
 }
 
 // pageBuilder turns the records that a walk visits into one page.

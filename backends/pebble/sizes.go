@@ -7,7 +7,7 @@ import (
 )
 
 // spanSizes responds to coord.ChecksumRequest.Sizes from the hash tree. The caller has begun a scan.
-func (n *Node) spanSizes(req coord.ChecksumRequest) (all []coord.SpanChecksums, err error) {
+func (n *Node) spanSizes(h coord.Header, req coord.ChecksumRequest) (all []coord.SpanChecksums, err error) {
 	totals := n.tree.Totals()
 	if !totals.Counted {
 		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
@@ -15,18 +15,14 @@ func (n *Node) spanSizes(req coord.ChecksumRequest) (all []coord.SpanChecksums, 
 	diskPerByte := float64(n.liveDiskBytes(totals.Bytes)) / float64(max(totals.Bytes, 1))
 
 	for i, work := 0, 0; i < len(req.Spans) && work < maxChecksumWork; i++ {
-		span := req.Spans[i]
-		if span.First > span.Last {
-			return nil, fmt.Errorf("%w: sizes: span %d ends before it begins", coord.ErrReplicaRejected, i)
-		}
-		sizes := n.tree.SpanSizes(span, req.Keyspace)
+		sizes := n.tree.SpanSizes(req.Spans[i], req.Keyspace)
 		for at := range sizes {
 			sizes[at].DiskBytes = int64(diskPerByte * float64(sizes[at].Bytes))
 		}
 		all = append(all, sizes)
 		work += len(sizes)
 	}
-	return all, n.epoch.check(req.Epoch)
+	return all, n.epoch.check(h.Epoch)
 }
 
 // liveDiskBytes estimates the space that this node's records, of the given size, would take on another node.

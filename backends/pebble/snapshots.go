@@ -14,11 +14,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Hold implements coord.Replica. It takes a snapshot, and returns while commits are still held back.
-func (n *Node) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
+// holdCommits serves a coord.HoldRequest. It takes a snapshot, and returns while commits are still held back.
+func (n *Node) holdCommits(ctx context.Context, h coord.Header, req coord.HoldRequest) (coord.Moment, error) {
 	// The hold is a turn of the committer, so all queued writes wait.
 	taken := make(chan coord.Moment, 1)
-	ended := n.tasks.start(ctx, req.Epoch, func(t *turn) error { return n.hold(ctx, t, req, taken) })
+	ended := n.tasks.start(ctx, h.Epoch, func(t *turn) error { return n.hold(ctx, t, h, req, taken) })
 
 	select {
 	case at := <-taken:
@@ -34,9 +34,11 @@ func (n *Node) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, e
 }
 
 // hold takes a snapshot, sends its moment on taken, and blocks the committer until the release or the time limit.
-func (n *Node) hold(ctx context.Context, t *turn, req coord.HoldRequest, taken chan<- coord.Moment) error {
+func (n *Node) hold(
+	ctx context.Context, t *turn, h coord.Header, req coord.HoldRequest, taken chan<- coord.Moment,
+) error {
 	// The task may have waited in the queue. Writes must not stop for a snapshot that nobody can use any more.
-	if err := cmp.Or(ctx.Err(), n.Unavailable(), n.epoch.check(req.Epoch), n.disk.Check(req.Generation)); err != nil {
+	if err := cmp.Or(ctx.Err(), n.recheck(h)); err != nil {
 		return err
 	}
 	if n.multiKey.Len() > 0 {
@@ -52,37 +54,36 @@ func (n *Node) hold(ctx context.Context, t *turn, req coord.HoldRequest, taken c
 	return n.snapshots.Hold(snap, min(req.Limit, coord.MaxHoldTime), n.background.Done(), func() { taken <- mark.At })
 }
 
-// Release implements coord.Replica.
-func (n *Node) Release(
-	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
-) (delta coord.Delta, err error) {
-	if err := n.snapshots.Release(id); err != nil {
+// releaseCommits serves a coord.ReleaseRequest.
+func (n *Node) releaseCommits(ctx context.Context, req coord.ReleaseRequest) (delta coord.Delta, err error) {
+	if err := n.snapshots.Release(req.Snapshot); err != nil {
 		return coord.Delta{}, err
 	}
-	if base.Snapshot == 0 {
+	if req.Base.Snapshot == 0 {
 		return coord.Delta{}, nil // The backup builds on no earlier one.
 	}
 
-	end, err := n.beginScan(ctx, scanslots.Background, 0, 0)
+	end, err := n.beginScan(ctx, scanslots.Background, coord.Header{})
 	if err != nil {
 		return coord.Delta{}, fmt.Errorf("look up the mark of the previous backup: %w", err)
 	}
 	defer end()
-	err = n.snapshots.Read(id, func(snap *snapshot.Snapshot) (err error) {
-		delta.Lineage, err = snapshot.Lineage(snap, base)
+	err = n.snapshots.Read(req.Snapshot, func(snap *snapshot.Snapshot) (err error) {
+		delta.Lineage, err = snapshot.Lineage(snap, req.Base)
 		return err
 	})
 	if delta.Lineage == coord.LineageIntact {
-		n.journal.NoteBase(base.At)
-		delta.Keyspaces, delta.Known = n.journal.ChangedKeyspaces(base.At)
+		n.journal.NoteBase(req.Base.At)
+		delta.Keyspaces, delta.Known = n.journal.ChangedKeyspaces(req.Base.At)
 	}
 	return delta, err
 }
 
-// CloseSnapshot implements coord.Replica.
-func (n *Node) CloseSnapshot(ctx context.Context, mark coord.NodeMark, remember bool) error {
+// closeSnapshot serves a coord.CloseSnapshotRequest.
+func (n *Node) closeSnapshot(ctx context.Context, req coord.CloseSnapshotRequest) error {
+	mark := req.Mark
 	defer n.snapshots.End(mark.Snapshot)
-	if !remember {
+	if !req.Remember {
 		return nil
 	}
 	return n.tasks.run(ctx, 0, func(t *turn) error {

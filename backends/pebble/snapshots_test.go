@@ -14,8 +14,8 @@ import (
 
 func takeSnapshot(t *testing.T, n *Node, id coord.SnapshotID, base coord.NodeMark) (coord.NodeMark, coord.Lineage) {
 	t.Helper()
-	at, err := n.Hold(t.Context(), coord.HoldRequest{Snapshot: id, Limit: time.Second, Epoch: 1})
-	delta, released := n.Release(t.Context(), id, base)
+	at, err := coord.Ask(t.Context(), n, coord.Header{Epoch: 1}, coord.HoldRequest{Snapshot: id, Limit: time.Second})
+	delta, released := ask(t, n, coord.ReleaseRequest{Snapshot: id, Base: base})
 	if err := errors.Join(err, released); err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func takeSnapshot(t *testing.T, n *Node, id coord.SnapshotID, base coord.NodeMar
 func rememberedMark(t *testing.T, n *Node, id coord.SnapshotID) coord.NodeMark {
 	t.Helper()
 	mark, _ := takeSnapshot(t, n, id, coord.NodeMark{})
-	if err := n.CloseSnapshot(t.Context(), mark, true); err != nil {
+	if _, err := ask(t, n, coord.CloseSnapshotRequest{Mark: mark, Remember: true}); err != nil {
 		t.Fatal(err)
 	}
 	return mark
@@ -43,7 +43,7 @@ func wantSnapshotRead(t *testing.T, n *Node, id coord.SnapshotID, want error) {
 func TestHoldHasAnUpperLimit(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		n := openTestNode(t, NodeOptions{})
-		if _, err := n.Hold(t.Context(), coord.HoldRequest{Snapshot: 1, Limit: time.Minute}); err != nil {
+		if _, err := ask(t, n, coord.HoldRequest{Snapshot: 1, Limit: time.Minute}); err != nil {
 			t.Fatal(err)
 		}
 		mustApply(t, n, "k", testVersion(1, nil))
@@ -141,7 +141,7 @@ func TestDropOfDamageEndsSnapshots(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		who, err := n.Describe(t.Context())
 		check(nil, err)
-		check(nil, n.Discard(t.Context(), 1, who.Damaged))
+		check(coord.Ask(t.Context(), n, coord.Header{Epoch: 1}, coord.DiscardRequest{Spans: who.Damaged}))
 		wantSnapshotRead(t, n, 2, coord.ErrSnapshotLost)
 		if _, lineage := takeSnapshot(t, n, 3, base); lineage != coord.LineageUnknown {
 			t.Errorf("got lineage %d after dropping %v", lineage, who.Damaged)

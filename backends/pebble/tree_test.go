@@ -53,7 +53,7 @@ func TestChecksumsReadABlockOnce(t *testing.T) {
 		spans[i] = ring.Span{First: first + 1, Last: first | (1<<52 - 2)}
 	}
 	before := n.db.Metrics().BlockCache.Misses
-	checksums, err := n.Checksums(t.Context(), coord.ChecksumRequest{Spans: spans})
+	checksums, err := ask(t, n, coord.ChecksumRequest{Spans: spans})
 	if err != nil {
 		t.Fatal(err)
 	}

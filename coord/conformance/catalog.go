@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -12,7 +11,7 @@ import (
 
 func (c *replicaCase) catalog(req coord.CatalogRequest) coord.CatalogResponse {
 	c.t.Helper()
-	resp, err := c.r.Catalog(context.Background(), req)
+	resp, err := ask(c, req)
 	if err != nil {
 		c.t.Fatalf("catalog: %v", err)
 	}
@@ -65,7 +64,7 @@ func topologyOnlyAdvances(c *replicaCase) {
 	for _, req := range []coord.CatalogRequest{
 		{NodeID: "other"}, {UUID: "other"}, {Limit: coord.MaxCatalogPage + 1}, {Tenants: []coord.TenantRecord{{}}},
 	} {
-		if _, err := c.r.Catalog(context.Background(), req); err == nil {
+		if _, err := ask(c, req); err == nil {
 			c.t.Errorf("%+v is accepted", req)
 		}
 	}
@@ -148,7 +147,7 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 		}
 	}
 	check()
-	if _, err := c.r.Sizes(context.Background(), nil); err == nil { // it has counted its keys
+	if _, err := ask(c, coord.SizesRequest{}); err == nil { // it has counted its keys
 		if got := c.catalog(coord.CatalogRequest{}).Unrecorded; !slices.Equal(got, []string{"orphan"}) {
 			c.t.Errorf("keyspaces without a record: %q", got)
 		}

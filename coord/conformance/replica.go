@@ -23,6 +23,8 @@ type ReplicaSuite struct {
 	// Reopen closes a replica of Open and returns one with the same data. The
 	// new one is closed at the end of the test.
 	Reopen func(t *testing.T, r coord.Replica) coord.Replica
+	// Around, unless nil, runs each case, for example in virtual time.
+	Around func(t *testing.T, test func(*testing.T))
 	// MaxClockOffset is the replica's setting. The default is
 	// coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration
@@ -50,6 +52,7 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 		{"small and large values replace each other", sizesInTurn},
 		{"binary values and keys come back as they are", binaryContent},
 		{"a value of 10 MiB under the longest key", greatValue},
+		{"a read omits a value above its limit", longValueOmitted},
 		{"the type is part of the version", typeKept},
 		{"a full clock comes back as it is", fullClock},
 		{"the response belongs to its receiver", responseIsOwned},
@@ -76,16 +79,21 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 		{"after reopening everything is there", reopenKeeps},
 		{"sizes of keyspaces", sizes},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			c.run(&replicaCase{t: t, suite: suite})
-		})
+		t.Run(c.name, func(t *testing.T) { suite.run(t, c.run) })
 	}
 	others := slices.Concat(topologyCases, promiseCases, multiKeyCases, changesCases, snapshotCases, nameCases)
 	for _, c := range others {
-		t.Run(c.name, func(t *testing.T) {
-			c.run(&replicaCase{t: t, suite: suite})
-		})
+		t.Run(c.name, func(t *testing.T) { suite.run(t, c.run) })
 	}
+}
+
+func (s ReplicaSuite) run(t *testing.T, check func(*replicaCase)) {
+	test := func(t *testing.T) { check(&replicaCase{t: t, suite: s}) }
+	if s.Around == nil {
+		test(t)
+		return
+	}
+	s.Around(t, test)
 }
 
 // replicaCase is one case of the suite.
@@ -98,6 +106,15 @@ type replicaCase struct {
 func (c *replicaCase) open() {
 	c.t.Helper()
 	c.r = c.suite.Open(c.t)
+}
+
+// ask sends the case's replica a request that is valid at any epoch and on any disk.
+func ask[Response any](c *replicaCase, req coord.Request[Response]) (Response, error) {
+	return askWith(c, coord.Header{}, req)
+}
+
+func askWith[Response any](c *replicaCase, h coord.Header, req coord.Request[Response]) (Response, error) {
+	return coord.Ask(c.t.Context(), c.r, h, req)
 }
 
 // responses collects finished calls.
@@ -339,7 +356,7 @@ func fullQueue(c *replicaCase) {
 
 func describe(c *replicaCase) {
 	c.open()
-	before, err := c.r.Describe(context.Background())
+	before, err := coord.Describe(context.Background(), c.r)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -350,7 +367,7 @@ func describe(c *replicaCase) {
 		c.t.Errorf("unavailable: %v", err)
 	}
 	c.fill("t", "key", 30)
-	after, err := c.r.Describe(context.Background())
+	after, err := coord.Describe(context.Background(), c.r)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -381,7 +398,7 @@ func sizes(c *replicaCase) {
 	}
 	for _, when := range []string{"after writes", "after a restart"} {
 		for {
-			got, err := c.r.Sizes(context.Background(), []string{"t", "none", "other"})
+			got, err := ask(c, coord.SizesRequest{Keyspaces: []string{"t", "none", "other"}})
 			if errors.Is(err, coord.ErrReplicaUnavailable) && c.t.Context().Err() == nil { // it still counts
 				time.Sleep(5 * time.Millisecond)
 				continue
@@ -400,7 +417,7 @@ func reopenKeeps(c *replicaCase) {
 		c.t.Fatal("the suite needs Reopen")
 	}
 	c.open()
-	before, err := c.r.Describe(context.Background())
+	before, err := coord.Describe(context.Background(), c.r)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -420,7 +437,7 @@ func reopenKeeps(c *replicaCase) {
 		c.wantPositions(c.scan("t", "key", 1000), want)
 		c.wantHeld(c.apply("t", "small", version(small.Timestamp-1, "c1", "older")), small)
 	}
-	after, err := c.r.Describe(context.Background())
+	after, err := coord.Describe(context.Background(), c.r)
 	if err != nil {
 		c.t.Fatal(err)
 	}

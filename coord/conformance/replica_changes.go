@@ -25,7 +25,7 @@ var changesCases = []struct {
 }
 
 func (c *replicaCase) changes(keyspace string, after uint64, limit int) (coord.ChangesPage, error) {
-	return c.r.Changes(context.Background(), coord.ChangesRequest{Keyspace: keyspace, After: after, Limit: limit})
+	return ask(c, coord.ChangesRequest{Keyspace: keyspace, After: after, Limit: limit})
 }
 
 // end returns the end of a keyspace's log.
@@ -140,7 +140,7 @@ func changesAwaited(c *replicaCase) {
 	}
 	responses := make(chan response, 1)
 	go func() {
-		page, err := c.r.Changes(context.Background(), coord.ChangesRequest{
+		page, err := ask(c, coord.ChangesRequest{
 			Keyspace: "t", After: from, Limit: 10, Wait: responseTimeout,
 		})
 		responses <- response{page, err}
@@ -155,7 +155,7 @@ func changesAwaited(c *replicaCase) {
 		c.t.Error("no response")
 	}
 	next := c.reported("t", from, "a")
-	page, err := c.r.Changes(context.Background(), coord.ChangesRequest{
+	page, err := ask(c, coord.ChangesRequest{
 		Keyspace: "t", After: next, Limit: 10, Wait: time.Millisecond,
 	})
 	if err != nil || len(page.Changes) != 0 {
@@ -163,7 +163,8 @@ func changesAwaited(c *replicaCase) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_, err = c.r.Changes(ctx, coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: responseTimeout})
+	poll := coord.ChangesRequest{Keyspace: "t", After: next, Limit: 10, Wait: responseTimeout}
+	_, err = coord.Ask(ctx, c.r, coord.Header{}, poll)
 	if !errors.Is(err, coord.ErrReplicaUnavailable) {
 		c.t.Errorf("with a context that has ended: error %v", err)
 	}
@@ -177,14 +178,14 @@ func changesFiltered(c *replicaCase) {
 	}
 	for _, wait := range []time.Duration{0, responseTimeout} {
 		req.Wait = wait
-		page, err := c.r.Changes(context.Background(), req)
+		page, err := ask(c, req)
 		if err != nil || len(page.Changes) != 2 || page.Changes[0].Key != "b/1" || page.Next != c.end("t") {
 			c.t.Errorf("with a wait of %v: got %+v, error %v", wait, page, err)
 		}
 	}
 
 	req.Filter = coord.KeyFilter{"b", "a"}
-	if _, err := c.r.Changes(context.Background(), req); err == nil {
+	if _, err := ask(c, req); err == nil {
 		c.t.Error("an unsorted filter is accepted")
 	}
 }

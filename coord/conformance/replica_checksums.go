@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -26,7 +25,7 @@ func scanSpan(c *replicaCase) {
 				}
 			}
 			for req := (coord.ScanRequest{Span: span, Keyspace: tenant, Limit: 9}); ; {
-				page, err := c.r.Scan(context.Background(), req)
+				page, err := ask(c, req)
 				if err != nil {
 					c.t.Fatal(err)
 				}
@@ -41,7 +40,7 @@ func scanSpan(c *replicaCase) {
 			c.wantPositions(got, want)
 		}
 		// A position before the span does not extend the span.
-		page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: span, After: &coord.Position{}, Limit: 1})
+		page, err := ask(c, coord.ScanRequest{Span: span, After: &coord.Position{}, Limit: 1})
 		if err != nil || len(page.Items) != 1 || page.Items[0].Position != all[cut.from] {
 			c.t.Errorf("after a position before the span: got %+v and error %v, want %+v first",
 				page.Items, err, all[cut.from])
@@ -52,7 +51,7 @@ func scanSpan(c *replicaCase) {
 func (c *replicaCase) dead(age time.Duration) []string {
 	c.t.Helper()
 	req := coord.GarbageRequest{Span: ring.Everything(), DeadFor: age, Limit: 100}
-	page, err := c.r.FindGarbage(context.Background(), req)
+	page, err := ask(c, req)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -100,8 +99,7 @@ func (c *replicaCase) wantChecksums(spans []ring.Span, keyspace string) {
 	c.t.Helper()
 	var got []coord.SpanChecksums
 	for len(got) < len(spans) {
-		some, err := c.r.Checksums(context.Background(),
-			coord.ChecksumRequest{Spans: spans[len(got):], Keyspace: keyspace})
+		some, err := ask(c, coord.ChecksumRequest{Spans: spans[len(got):], Keyspace: keyspace})
 		if err != nil || len(some) == 0 {
 			c.t.Fatalf("got checksums of %d spans, error %v", len(some), err)
 		}
@@ -110,7 +108,7 @@ func (c *replicaCase) wantChecksums(spans []ring.Span, keyspace string) {
 	if len(got) != len(spans) {
 		c.t.Fatalf("got checksums of %d spans, want of %d", len(got), len(spans))
 	}
-	page, err := c.r.Scan(context.Background(), coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage})
+	page, err := ask(c, coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage})
 	if err != nil || page.Next != nil {
 		c.t.Fatalf("scan: error %v, next %v", err, page.Next)
 	}
@@ -174,7 +172,7 @@ func checksumsOfHeld(c *replicaCase) {
 		}
 	}
 	c.wantChecksums(spans, "")
-	_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{
+	_, err := ask(c, coord.ChecksumRequest{
 		Spans: make([]ring.Span, coord.MaxChecksumSpans+1),
 	})
 	if err == nil {
@@ -196,7 +194,7 @@ func checksumsEqual(c *replicaCase) {
 			}
 			c.apply("t", key, version(at, "c1", "value"))
 		}
-		got, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+		got, err := ask(c, coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -208,7 +206,7 @@ func checksumsEqual(c *replicaCase) {
 		c.t.Errorf("got %+v and %+v, want the same of 50 keys", one, other)
 	}
 	c.apply("t", "k7", version(1_700_000_000_000_001_000, "c1", "value"))
-	got, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+	got, err := ask(c, coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 	if err != nil || slices.Equal(got[0], one) {
 		c.t.Errorf("after another write: %+v and error %v, want another sum", got, err)
 	}
@@ -235,10 +233,10 @@ func spanSizes(c *replicaCase) {
 	c.apply("u", "key", version(at, "c1", ""))
 
 	req := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}, Sizes: true}
-	got, err := c.r.Checksums(context.Background(), req)
+	got, err := ask(c, req)
 	for began := time.Now(); err != nil && time.Since(began) < time.Minute; {
 		time.Sleep(10 * time.Millisecond) // A node that has just started is still counting its keys.
-		got, err = c.r.Checksums(context.Background(), req)
+		got, err = ask(c, req)
 	}
 	if err != nil || len(got) != 1 || len(got[0]) != 2 {
 		c.t.Fatalf("got %+v and error %v, want the sizes of two keyspaces", got, err)

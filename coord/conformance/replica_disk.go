@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"context"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -30,7 +29,7 @@ func describeBytes(c *replicaCase) {
 
 func (c *replicaCase) advance(known, least, want uint64) {
 	c.t.Helper()
-	got, err := c.r.Advance(context.Background(), known, least)
+	got, err := ask(c, coord.RaiseGenerationRequest{Known: known, AtLeast: least})
 	if err != nil || got != want {
 		c.t.Fatalf("got generation %d, error %v, want %d", got, err, want)
 	}
@@ -84,15 +83,16 @@ func olderDisk(c *replicaCase) {
 	if d := c.describe(); d.Epoch != 0 {
 		c.t.Errorf("a rejected call has raised the epoch to %d", d.Epoch)
 	}
-	_, err := c.r.Scan(context.Background(), coord.ScanRequest{Generation: 4, Span: ring.Everything(), Limit: 1})
+	_, err := askWith(c, coord.Header{Generation: 4}, coord.ScanRequest{Span: ring.Everything(), Limit: 1})
 	if err == nil {
 		c.t.Error("a scan got a response")
 	}
-	_, err = c.r.Floors(context.Background(), 0, 4, []coord.LowWaterMark{{Range: 1, Timestamp: 1}})
+	raise := coord.LowWaterMarksRequest{Raise: []coord.LowWaterMark{{Range: 1, Timestamp: 1}}}
+	_, err = askWith(c, coord.Header{Generation: 4}, raise)
 	if err == nil {
 		c.t.Error("a low-water mark was raised")
 	}
-	if _, err := c.r.Advance(context.Background(), 4, 9); err == nil {
+	if _, err := ask(c, coord.RaiseGenerationRequest{Known: 4, AtLeast: 9}); err == nil {
 		c.t.Error("the generation was raised")
 	}
 	c.advance(3, 9, 9)
@@ -114,7 +114,7 @@ func clearOlder(c *replicaCase) {
 	before := c.describe()
 	clear := func(below uint64, want bool) {
 		c.t.Helper()
-		if cleared, err := c.r.Clear(context.Background(), below, "fresh"); err != nil || cleared != want {
+		if cleared, err := ask(c, coord.ClearRequest{Below: below, UUID: "fresh"}); err != nil || cleared != want {
 			c.t.Fatalf("clear below generation %d: got %t, error %v, want %t", below, cleared, err, want)
 		}
 	}
@@ -132,8 +132,7 @@ func clearOlder(c *replicaCase) {
 		}
 		c.wantTopology(4, "four")
 		c.marks(nil)
-		checksums, err := c.r.Checksums(context.Background(),
-			coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+		checksums, err := ask(c, coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil || len(checksums) != 1 || len(checksums[0]) != 0 {
 			c.t.Errorf("after a clear: got checksums %v, error %v", checksums, err)
 		}

@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -67,7 +66,7 @@ func pruneSelected(c *replicaCase) {
 	ctx := c.t.Context()
 	// The first call gives the empty node the cluster version.
 	req := coord.PruneRequest{Topology: coord.TopologyStamp{Epoch: coord.ClusterVersion4.FirstEpoch() + 1}}
-	if resp, err := c.r.Prune(ctx, req); err != nil || resp.Keyspace != "" {
+	if resp, err := coord.Ask(ctx, c.r, coord.Header{}, req); err != nil || resp.Keyspace != "" {
 		c.t.Fatalf("prune an empty node: got %+v and error %v", resp, err)
 	}
 	v := version(now(), "c1", "value")
@@ -80,7 +79,7 @@ func pruneSelected(c *replicaCase) {
 	req.Keyspace = "t"
 	req.Start = "c"
 	req.Spans = []ring.Span{{Last: owned - 1}, {First: owned + 1, Last: ring.Everything().Last}}
-	resp, err := c.r.Prune(ctx, req)
+	resp, err := coord.Ask(ctx, c.r, coord.Header{}, req)
 	if err != nil || resp.Keyspace != "u" || resp.Visited != 2 || resp.Dropped != 1 || resp.Incarnation == 0 {
 		c.t.Errorf("got %+v and error %v, want 1 of 2 keys dropped, and the next keyspace", resp, err)
 	}
@@ -90,7 +89,7 @@ func pruneSelected(c *replicaCase) {
 	c.holds("u", "moved", v)
 
 	req.Topology.Epoch--
-	if _, err := c.r.Prune(ctx, req); !errors.As(err, new(*coord.StaleRingError)) {
+	if _, err := coord.Ask(ctx, c.r, coord.Header{}, req); !errors.As(err, new(*coord.StaleRingError)) {
 		c.t.Errorf("prune at an older epoch: got error %v", err)
 	}
 }
@@ -220,7 +219,7 @@ func markKept(c *replicaCase) {
 // marks checks all low-water marks after raising some.
 func (c *replicaCase) marks(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
 	c.t.Helper()
-	got, err := c.r.Floors(context.Background(), 0, 0, raise)
+	got, err := ask(c, coord.LowWaterMarksRequest{Raise: raise})
 	if err != nil {
 		c.t.Fatalf("raise low-water marks %v: %v", raise, err)
 	}
@@ -274,7 +273,7 @@ func marksMalformed(c *replicaCase) {
 	for _, f := range []coord.LowWaterMark{
 		{Range: 1 << coord.RangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1},
 	} {
-		_, err := c.r.Floors(context.Background(), 0, 0, []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f})
+		_, err := ask(c, coord.LowWaterMarksRequest{Raise: []coord.LowWaterMark{{Range: 3, Timestamp: 3}, f}})
 		if err == nil {
 			c.t.Errorf("low-water mark %d of range %d was accepted", f.Timestamp, f.Range)
 		}

@@ -144,7 +144,7 @@ func (c *replicaCase) wantPromise(want coord.PromiseState, keys ...string) {
 // wantOpen checks the number of promises, and returns the overdue ones.
 func (c *replicaCase) wantOpen(count int) []coord.PromisedKeys {
 	c.t.Helper()
-	open, err := c.r.OpenPromises(c.t.Context(), coord.PromisesRequest{})
+	open, err := ask(c, coord.PromisesRequest{})
 	if err != nil || open.Count != count {
 		c.t.Fatalf("got %d promises, error %v, want %d", open.Count, err, count)
 	}
@@ -208,9 +208,9 @@ func roundNeedsEpoch(c *replicaCase) {
 	}
 
 	// Whoever has seen no promise at an epoch knows that no round of an earlier epoch can get one.
-	_, err := c.r.OpenPromises(c.t.Context(), coord.PromisesRequest{Epoch: roundEpoch() + 1})
+	_, err := askWith(c, coord.Header{Epoch: roundEpoch() + 1}, coord.PromisesRequest{})
 	c.wantError("list promises", err, nil)
-	_, err = c.r.OpenPromises(c.t.Context(), coord.PromisesRequest{Epoch: roundEpoch()})
+	_, err = askWith(c, coord.Header{Epoch: roundEpoch()}, coord.PromisesRequest{})
 	for _, err := range []error{err, c.do(r.call(coord.CallPrepareKeys)).Err, c.do(r.call(coord.CallAcceptKeys)).Err} {
 		if _, stale := errors.AsType[*coord.StaleRingError](err); !stale {
 			c.t.Errorf("at an earlier epoch: got error %v", err)
@@ -443,7 +443,7 @@ func promiseIsUndecided(c *replicaCase) {
 		}
 		for _, brief := range []bool{false, true} {
 			req := coord.ListRequest{Keyspace: "t", Order: coord.ByName, Limit: 10, Brief: brief, ForClient: brief}
-			page, err := c.r.List(c.t.Context(), req)
+			page, err := ask(c, req)
 			if err != nil || len(page.Items) != 1 || page.Items[0].Decided != (undecided == 0) {
 				c.t.Errorf("%s: got the listing %+v, error %v", when, page.Items, err)
 			}
@@ -558,7 +558,7 @@ func roundBehindHorizon(c *replicaCase) {
 	stamp := coord.Stamp(1)
 	key := stamp.Key("receipt")
 	forget := func(req coord.ForgetRequest) {
-		_, err := c.r.Forget(c.t.Context(), req)
+		_, err := ask(c, req)
 		c.wantError("forget", err, nil)
 	}
 	forget(coord.ForgetRequest{Raise: stamp.End()}) // A drop would go on in the background, beside the recovery.
@@ -616,7 +616,7 @@ func promisesBeforeSnapshot(c *replicaCase) {
 
 	// A poll without a refusal does not end an earlier one.
 	for _, refuseFor := range []time.Duration{coord.MaxHoldTime, 0} {
-		_, err = c.r.OpenPromises(c.t.Context(), coord.PromisesRequest{RefuseFor: refuseFor})
+		_, err = ask(c, coord.PromisesRequest{RefuseFor: refuseFor})
 		c.wantError("list promises", err, nil)
 	}
 	c.refuses(transaction(at, "b"), coord.CallPrepareKeys, coord.PreemptedError{Busy: true})

@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -26,10 +25,10 @@ var nameCases = []struct {
 	{"a listing needs a keyspace and an order, and a claim needs a duration", scanNamesRejected},
 }
 
-// byName returns a scan of a whole keyspace, whose epoch gives the replica cluster version 2.
+// byName returns a scan of a whole keyspace.
 func byName(keyspace string) coord.ListRequest {
 	return coord.ListRequest{
-		Epoch: coord.OldestClusterVersion.FirstEpoch(), Keyspace: keyspace, Order: coord.ByName,
+		Keyspace: keyspace, Order: coord.ByName,
 		Limit: coord.MaxScanPage,
 	}
 }
@@ -39,7 +38,7 @@ func byName(keyspace string) coord.ListRequest {
 func (c *replicaCase) scanNames(req coord.ListRequest) (items []coord.ScanItem) {
 	c.t.Helper()
 	for deadline := time.Now().Add(responseTimeout); ; {
-		page, err := c.r.List(context.Background(), req)
+		page, err := ask(c, req)
 		if errors.Is(err, coord.ErrIndexIncomplete) && time.Now().Before(deadline) {
 			time.Sleep(time.Millisecond)
 			continue
@@ -114,7 +113,7 @@ func scanNamesAfterReopening(c *replicaCase) {
 	c.wantPositions(positionsOf(c.scanNames(byName("t"))), want)
 	c.drop("t", want[0].Key, c.head("t", want[0].Key))
 	c.r = c.suite.Reopen(c.t, c.r)
-	page, err := c.r.List(context.Background(), byName("t"))
+	page, err := ask(c, byName("t"))
 	if err != nil {
 		c.t.Fatalf("after reopening: %v", err)
 	}
@@ -175,11 +174,12 @@ func scanNamesRejected(c *replicaCase) {
 	} {
 		req := byName("t")
 		spoil(&req)
-		if _, err := c.r.List(context.Background(), req); !strings.Contains(fmt.Sprint(err), "a listing needs") {
+		if _, err := ask(c, req); !strings.Contains(fmt.Sprint(err), "a listing needs") {
 			c.t.Errorf("request %d: got error %v", i, err)
 		}
 	}
-	if _, err := c.r.ClaimRange(context.Background(), byName("t"), coord.Claim{Transaction: 1}); err == nil {
+	claim := coord.ClaimRangeRequest{ListRequest: byName("t"), Claim: coord.Claim{Transaction: 1}}
+	if _, err := ask(c, claim); err == nil {
 		c.t.Error("a claim without a duration was accepted")
 	}
 }
@@ -222,8 +222,8 @@ func scanDigest(c *replicaCase) {
 	seen := map[coord.Digest]bool{}
 	for _, key := range []string{"c", "c", "b", "a"} {
 		c.apply("t", key, version(now(), "c1", "v"))
-		whole, errOfWhole := c.r.List(context.Background(), req)
-		digest, err := c.r.List(context.Background(), digestOnly)
+		whole, errOfWhole := ask(c, req)
+		digest, err := ask(c, digestOnly)
 		if err != nil || errOfWhole != nil {
 			c.t.Fatal(err, errOfWhole)
 		}

@@ -1,7 +1,6 @@
 package conformance
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -306,7 +305,7 @@ func promisesMove(c *replicaCase) {
 	at := now()
 	c.promised("k", at, "c2")
 	c.adopt(2, "two") // a change of the ring begins
-	marks, err := c.r.Floors(context.Background(), 2, 0, nil)
+	marks, err := askWith(c, coord.Header{Epoch: 2}, coord.LowWaterMarksRequest{})
 	if err != nil || len(marks) == 0 {
 		c.t.Fatalf("low-water marks %v, error %v", marks, err)
 	}
@@ -316,7 +315,7 @@ func promisesMove(c *replicaCase) {
 		}
 	}
 	c.open() // a node that has promised nothing
-	if _, err := c.r.Floors(context.Background(), 0, 0, marks); err != nil {
+	if _, err := ask(c, coord.LowWaterMarksRequest{Raise: marks}); err != nil {
 		c.t.Fatal(err)
 	}
 	c.preempted(c.prepare("k", at-1, "c1", 0))

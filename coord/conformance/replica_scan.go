@@ -47,7 +47,7 @@ func (c *replicaCase) scan(tenant, prefix string, limit int, skip ...string) []c
 	var positions []coord.Position
 	req := coord.ListRequest{Span: ring.Everything(), Keyspace: tenant, Prefix: prefix, Limit: limit, Skip: skip}
 	for {
-		page, err := c.r.List(context.Background(), req)
+		page, err := ask(c, req)
 		if err != nil {
 			c.t.Fatalf("scan: %v", err)
 		}
@@ -105,7 +105,7 @@ func scanCountsVisits(c *replicaCase) {
 	c.fill("a", "other", 20)
 	c.fill("b", "listed", 5)
 	req := coord.ListRequest{Span: ring.Everything(), Keyspace: "a", Prefix: "listed", Limit: 100, ForClient: true}
-	page, err := c.r.List(context.Background(), req)
+	page, err := ask(c, req)
 	if err != nil || len(page.Items) != 10 || page.Visited != 30 {
 		c.t.Errorf("scan: listed %d and visited %d names, want 10 and 30: %v", len(page.Items), page.Visited, err)
 	}
@@ -132,7 +132,7 @@ func scanValues(c *replicaCase) {
 	}
 	for _, bytes := range []int{1 << 20, 0} {
 		asked := bytes > 0
-		page, err := c.r.Scan(context.Background(), coord.ScanRequest{
+		page, err := ask(c, coord.ScanRequest{
 			Span: ring.Everything(), Keyspace: "t", Limit: 10, ValueBytes: bytes,
 		})
 		if err != nil || len(page.Items) != len(values) {
@@ -153,7 +153,7 @@ func scanValues(c *replicaCase) {
 	for _, key := range []string{"a", "b", "c"} {
 		c.apply("u", key, version(now(), "c1", "value"))
 	}
-	page, err := c.r.Scan(context.Background(), coord.ScanRequest{
+	page, err := ask(c, coord.ScanRequest{
 		Span: ring.Everything(), Keyspace: "u", Limit: 10, ValueBytes: 10,
 	})
 	if err != nil || len(page.Items) != 2 || page.Next == nil {
@@ -167,7 +167,8 @@ func scanCancelled(c *replicaCase) {
 	c.fill("t", "key", 1000)
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	page, err := c.r.Scan(ctx, coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1000})
+	scan := coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1000}
+	page, err := coord.Ask(ctx, c.r, coord.Header{}, scan)
 	if err == nil && len(page.Items) == 0 {
 		c.t.Error("a cancelled scan returned an empty page and no error")
 	}
@@ -178,7 +179,7 @@ func scanJournal(c *replicaCase) {
 	v := version(now(), "c1", "value")
 	c.apply("t", "first", v)
 	c.apply("other", "first", v)
-	journal, err := c.r.Journal(c.t.Context(), coord.JournalRequest{Span: ring.Everything(), Keyspace: "t", Limit: 100})
+	journal, err := ask(c, coord.JournalRequest{Span: ring.Everything(), Keyspace: "t", Limit: 100})
 	checksum := uint32(coord.VersionChecksum("first", &v.Head))
 	if err != nil || len(journal) != 1 || journal[0].Checksum != checksum {
 		c.t.Fatalf("journal: %+v, error %v", journal, err)
@@ -195,27 +196,27 @@ func scanJournal(c *replicaCase) {
 func (c *replicaCase) storedSince(since coord.Moment) coord.ScanPage {
 	c.t.Helper()
 	mark := c.snapshot(coord.SnapshotID(rand.Uint64()|1), coord.NodeMark{}, coord.LineageUnknown)
-	page, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{
+	page, err := ask(c, coord.SnapshotRequest{
 		Snapshot: mark.Snapshot, Keyspace: "t", Since: since, Limit: 100,
 	})
 	if err != nil || page.Next != nil {
 		c.t.Fatalf("export: %+v, error %v", page, err)
 	}
-	c.wantError("close", c.r.CloseSnapshot(c.t.Context(), mark, false), nil)
+	c.wantError("close", c.closeSnapshot(mark, false), nil)
 	return page
 }
 
 func scanIncarnation(c *replicaCase) {
 	c.open()
 	scanned := c.scanned(coord.ScanRequest{}).At.Incarnation
-	if got, err := c.r.Incarnation(c.t.Context(), 0, 0); err != nil || got != scanned {
+	if got, err := ask(c, coord.IncarnationRequest{}); err != nil || got != scanned {
 		c.t.Errorf("got incarnation %d and error %v, want %d", got, err, scanned)
 	}
 	if c.suite.Reopen == nil {
 		return
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
-	if got, err := c.r.Incarnation(c.t.Context(), 0, 0); err != nil || got == scanned {
+	if got, err := ask(c, coord.IncarnationRequest{}); err != nil || got == scanned {
 		c.t.Errorf("after a restart: got incarnation %d and error %v, want a new one", got, err)
 	}
 }

@@ -31,7 +31,7 @@ func (c *replicaCase) wantError(what string, got, want error) {
 }
 
 func (c *replicaCase) hold(id coord.SnapshotID, limit time.Duration) (coord.NodeMark, error) {
-	at, err := c.r.Hold(c.t.Context(), coord.HoldRequest{Snapshot: id, Limit: limit, Epoch: c.describe().Epoch})
+	at, err := askWith(c, coord.Header{Epoch: c.describe().Epoch}, coord.HoldRequest{Snapshot: id, Limit: limit})
 	return coord.NodeMark{Snapshot: id, At: at}, err
 }
 
@@ -40,7 +40,7 @@ func (c *replicaCase) snapshot(id coord.SnapshotID, base coord.NodeMark, want co
 	c.t.Helper()
 	mark, err := c.hold(id, coord.MaxHoldTime)
 	c.wantError("hold", err, nil)
-	if got, err := c.r.Release(c.t.Context(), id, base); err != nil || got.Lineage != want {
+	if got, err := ask(c, coord.ReleaseRequest{Snapshot: id, Base: base}); err != nil || got.Lineage != want {
 		c.t.Fatalf("snapshot %d: got lineage %d, error %v, want %d", id, got.Lineage, err, want)
 	}
 	return mark
@@ -51,14 +51,14 @@ func (c *replicaCase) mark(id coord.SnapshotID, base coord.NodeMark, want coord.
 	c.t.Helper()
 	mark := c.snapshot(id, base, want)
 	for range 2 {
-		c.wantError("close", c.r.CloseSnapshot(c.t.Context(), mark, true), nil)
+		c.wantError("close", c.closeSnapshot(mark, true), nil)
 	}
 	return mark
 }
 
 func (c *replicaCase) wantLost(id coord.SnapshotID) {
 	c.t.Helper()
-	_, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{Snapshot: id, Keyspace: "t", Limit: 1})
+	_, err := ask(c, coord.SnapshotRequest{Snapshot: id, Keyspace: "t", Limit: 1})
 	c.wantError("scan", err, coord.ErrSnapshotLost)
 	c.wantError("read", c.do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", Snapshot: id}).Err,
 		coord.ErrSnapshotLost)
@@ -97,7 +97,7 @@ func holdDelaysWrites(c *replicaCase) {
 		if len(done) > 0 {
 			c.t.Error("a write has ended during a hold")
 		}
-		_, err = c.r.Release(c.t.Context(), id, coord.NodeMark{})
+		_, err = ask(c, coord.ReleaseRequest{Snapshot: id})
 		c.wantError("release", err, nil)
 		c.wantError("write", (<-done).Err, nil)
 		c.wantInSnapshot(id, "k", held)
@@ -111,26 +111,26 @@ func holdEnds(c *replicaCase) {
 	mark, err := c.hold(1, time.Millisecond)
 	c.wantError("hold", err, nil)
 	c.apply("t", "k", version(now(), "c1", "v"))
-	_, err = c.r.Release(c.t.Context(), 1, coord.NodeMark{})
+	_, err = ask(c, coord.ReleaseRequest{Snapshot: 1})
 	c.wantError("release", err, coord.ErrSnapshotLost)
 	c.wantLost(1)
-	c.wantError("remember", c.r.CloseSnapshot(c.t.Context(), mark, true), coord.ErrSnapshotLost)
-	c.wantError("close", c.r.CloseSnapshot(c.t.Context(), mark, false), nil)
+	c.wantError("remember", c.closeSnapshot(mark, true), coord.ErrSnapshotLost)
+	c.wantError("close", c.closeSnapshot(mark, false), nil)
 	c.snapshot(2, mark, coord.LineageUnknown)
 }
 
 func holdRejected(c *replicaCase) {
 	c.open()
-	_, err := c.r.Release(c.t.Context(), 1, coord.NodeMark{})
+	_, err := ask(c, coord.ReleaseRequest{Snapshot: 1})
 	c.wantError("release before the hold", err, coord.ErrSnapshotLost)
 	_, err = c.hold(1, coord.MaxHoldTime)
 	c.wantError("hold after the release", err, coord.ErrSnapshotLost)
 	c.adopt(4, "four")
-	_, err = c.r.Hold(c.t.Context(), coord.HoldRequest{Snapshot: 2, Limit: time.Second, Epoch: 3})
+	_, err = askWith(c, coord.Header{Epoch: 3}, coord.HoldRequest{Snapshot: 2, Limit: time.Second})
 	if !errors.As(err, new(*coord.StaleRingError)) {
 		c.t.Errorf("hold at a former epoch: got error %v", err)
 	}
-	_, err = c.r.Hold(c.t.Context(), coord.HoldRequest{Snapshot: 3, Limit: time.Second, Epoch: 4, Generation: 9})
+	_, err = askWith(c, coord.Header{Epoch: 4, Generation: 9}, coord.HoldRequest{Snapshot: 3, Limit: time.Second})
 	if err == nil {
 		c.t.Error("an older disk has taken a snapshot")
 	}
@@ -165,7 +165,7 @@ func snapshotKeeps(c *replicaCase) {
 			c.t.Errorf("read of %q after a read of the snapshot: got %.10q, error %v", key, got.Held.Value, got.Err)
 		}
 	}
-	page, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{
+	page, err := ask(c, coord.SnapshotRequest{
 		Snapshot: 1, Keyspace: "t", Limit: 10, ValueBytes: 8 << 10,
 	})
 	if err != nil || len(page.Items) != 3 {
@@ -178,7 +178,7 @@ func snapshotKeeps(c *replicaCase) {
 			c.t.Errorf("scan: %q has %s with %d bytes", key, &item.Head, len(item.Value))
 		}
 	}
-	c.wantError("close", c.r.CloseSnapshot(c.t.Context(), mark, false), nil)
+	c.wantError("close", c.closeSnapshot(mark, false), nil)
 	c.wantLost(1)
 	c.snapshot(2, mark, coord.LineageUnknown)
 }
@@ -196,7 +196,7 @@ func snapshotSince(c *replicaCase) {
 	c.apply("t", "deleted", deletion(now(), "c1"))
 	c.snapshot(2, base, coord.LineageIntact)
 	c.apply("t", "later", version(now(), "c1", "v"))
-	page, err := c.r.ExportSnapshot(c.t.Context(), coord.SnapshotRequest{
+	page, err := ask(c, coord.SnapshotRequest{
 		Snapshot: 2, Since: base.At, Keyspace: "t", Limit: 10,
 	})
 	var keys []string
@@ -218,7 +218,7 @@ func snapshotsLimited(c *replicaCase) {
 	}
 	_, err := c.hold(100, coord.MaxHoldTime)
 	c.wantError("one snapshot too many", err, coord.ErrOverloaded)
-	c.wantError("close", c.r.CloseSnapshot(c.t.Context(), coord.NodeMark{Snapshot: 1}, false), nil)
+	c.wantError("close", c.closeSnapshot(coord.NodeMark{Snapshot: 1}, false), nil)
 	c.snapshot(101, coord.NodeMark{}, coord.LineageUnknown)
 }
 
@@ -226,10 +226,10 @@ func clearEndsSnapshots(c *replicaCase) {
 	c.open()
 	base := c.mark(1, coord.NodeMark{}, coord.LineageUnknown)
 	open := c.snapshot(2, base, coord.LineageIntact)
-	_, err := c.r.Clear(c.t.Context(), 9, "fresh")
+	_, err := ask(c, coord.ClearRequest{Below: 9, UUID: "fresh"})
 	c.wantError("clear", err, nil)
 	c.wantLost(2)
-	c.wantError("remember", c.r.CloseSnapshot(c.t.Context(), open, true), coord.ErrSnapshotLost)
+	c.wantError("remember", c.closeSnapshot(open, true), coord.ErrSnapshotLost)
 	c.snapshot(3, base, coord.LineageUnknown)
 }
 
@@ -254,4 +254,9 @@ func lineageOfDrops(c *replicaCase) {
 	c.r = c.suite.Reopen(c.t, c.r)
 	c.mark(4, base, coord.LineageCollected)
 	c.mark(5, next, coord.LineageIntact)
+}
+
+func (c *replicaCase) closeSnapshot(mark coord.NodeMark, remember bool) error {
+	_, err := ask(c, coord.CloseSnapshotRequest{Mark: mark, Remember: remember})
+	return err
 }

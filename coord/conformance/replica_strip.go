@@ -26,7 +26,7 @@ func (c *replicaCase) scanned(req coord.ScanRequest) coord.ScanPage {
 	c.t.Helper()
 	req.Span = ring.Everything()
 	req.Limit = 100
-	page, err := c.r.Scan(c.t.Context(), req)
+	page, err := ask(c, req)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -43,14 +43,14 @@ func stripExpired(c *replicaCase) {
 		c.apply("t", key, v)
 	}
 	checksums := func() []coord.SpanChecksums {
-		all, err := c.r.Checksums(c.t.Context(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+		all, err := ask(c, coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil {
 			c.t.Fatal(err)
 		}
 		return all
 	}
 	strip := func(before time.Duration) {
-		if more, err := c.r.Strip(c.t.Context(), now()+int64(before)); more || err != nil {
+		if more, err := ask(c, coord.StripRequest{Before: now() + int64(before)}); more || err != nil {
 			c.t.Fatalf("strip: more %t, error %v", more, err)
 		}
 	}
@@ -107,7 +107,7 @@ func scanLeases(c *replicaCase) {
 	}
 	c.apply("t", "gone", deletion(at, "c1"))
 	c.apply("t", "later", version(at, "c1", "the node's clock has moved on"))
-	page, err := c.r.List(c.t.Context(), coord.ListRequest{
+	page, err := ask(c, coord.ListRequest{
 		Keyspace: "t", Span: ring.Everything(), Prefix: coord.LeaseKey("held"), Limit: 100,
 	})
 	c.wantError("list", err, nil)
@@ -118,7 +118,7 @@ func scanLeases(c *replicaCase) {
 	if l := items[0].Lease; l.Holder != "holder" || l.Token != at || l.Left <= 0 || l.Left > time.Hour {
 		c.t.Errorf("got lease %+v", l)
 	}
-	page, err = c.r.FindGarbage(c.t.Context(), coord.GarbageRequest{
+	page, err = ask(c, coord.GarbageRequest{
 		Span: ring.Everything(), DeadFor: time.Hour, Limit: 100,
 	})
 	c.wantError("find garbage", err, nil)

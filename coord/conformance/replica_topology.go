@@ -69,7 +69,7 @@ func (c *replicaCase) wantStale(err error, epoch uint64) {
 
 func (c *replicaCase) describe() coord.NodeDescription {
 	c.t.Helper()
-	d, err := c.r.Describe(context.Background())
+	d, err := coord.Describe(context.Background(), c.r)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -285,38 +285,38 @@ func epochOfScans(c *replicaCase) {
 	c.open()
 	c.fill("t", "key", 10)
 	scan := func(epoch uint64) error {
-		_, err := c.r.Scan(context.Background(), coord.ScanRequest{Epoch: epoch, Span: ring.Everything(), Limit: 100})
+		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.ScanRequest{Span: ring.Everything(), Limit: 100})
 		return err
 	}
 	list := func(epoch uint64) error {
-		_, err := c.r.List(c.t.Context(), coord.ListRequest{Epoch: epoch, Keyspace: "t", ForClient: true, Limit: 100})
+		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.ListRequest{Keyspace: "t", ForClient: true, Limit: 100})
 		return err
 	}
 	garbage := func(epoch uint64) error {
-		_, err := c.r.FindGarbage(c.t.Context(), coord.GarbageRequest{Epoch: epoch, DeadFor: time.Hour, Limit: 100})
+		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.GarbageRequest{DeadFor: time.Hour, Limit: 100})
 		return err
 	}
 	journal := func(epoch uint64) error {
-		_, err := c.r.Journal(c.t.Context(), coord.JournalRequest{Epoch: epoch, Keyspace: "t", Limit: 100})
+		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.JournalRequest{Keyspace: "t", Limit: 100})
 		return err
 	}
 	incarnation := func(epoch uint64) error {
-		_, err := c.r.Incarnation(c.t.Context(), epoch, 0)
+		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.IncarnationRequest{})
 		return err
 	}
 	sum := func(epoch uint64) error {
-		_, err := c.r.Checksums(context.Background(), coord.ChecksumRequest{
-			Epoch: epoch, Spans: []ring.Span{ring.Everything()},
+		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.ChecksumRequest{
+			Spans: []ring.Span{ring.Everything()},
 		})
 		return err
 	}
 	marks := func(epoch uint64) error {
-		_, err := c.r.Floors(context.Background(), epoch, 0, nil)
+		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.LowWaterMarksRequest{})
 		return err
 	}
 	raise := func(epoch uint64) error {
-		_, err := c.r.Floors(context.Background(), epoch, 0,
-			[]coord.LowWaterMark{{Range: 1, Timestamp: int64(epoch) + 1}})
+		raise := coord.LowWaterMarksRequest{Raise: []coord.LowWaterMark{{Range: 1, Timestamp: int64(epoch) + 1}}}
+		_, err := askWith(c, coord.Header{Epoch: epoch}, raise)
 		return err
 	}
 	at := uint64(1)

@@ -302,3 +302,16 @@ func readsNeverFall(c *replicaCase) {
 	close(stop)
 	group.Wait()
 }
+
+func longValueOmitted(c *replicaCase) {
+	c.open()
+	v := version(now(), "c1", strings.Repeat("v", 100_000))
+	c.apply("t", "k", v)
+	for most, omitted := range map[int]bool{coord.ShortValueBytes: true, len(v.Value): false} {
+		call := c.do(&coord.Call{Kind: coord.CallRead, Keyspace: "t", Key: "k", MaxValue: most})
+		got := len(call.Held.Value)
+		if call.Err != nil || call.Held.Compare(&v.Head) != 0 || call.Omitted != omitted || (got == 0) != omitted {
+			c.t.Errorf("limit %d: got %d bytes, omitted %t, error %v", most, got, call.Omitted, call.Err)
+		}
+	}
+}

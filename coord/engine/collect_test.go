@@ -63,25 +63,15 @@ func TestGC_CollectEndsAbandonedLocks(t *testing.T) {
 	})
 }
 
-// garbageScans calls a function instead of each scan for garbage.
-type garbageScans struct {
-	coord.Replica
-	scan func(context.Context, coord.GarbageRequest) (coord.ScanPage, error)
-}
-
-func (r garbageScans) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
-	return r.scan(ctx, req)
-}
-
 func TestGC_CollectPassesAFaultyNode(t *testing.T) {
 	for name, fault := range map[string]func(*cluster.Node){
 		"frozen disk": (*cluster.Node).StallDisk,
 		"silent": func(n *cluster.Node) {
-			hang := func(ctx context.Context, _ coord.GarbageRequest) (coord.ScanPage, error) {
+			hang := func(ctx context.Context, _ coord.Header, _ coord.GarbageRequest) (coord.ScanPage, error) {
 				<-ctx.Done()
 				return coord.ScanPage{}, ctx.Err()
 			}
-			n.Intercept(garbageScans{n.Store(), hang})
+			n.Intercept(cluster.Override(n.Store(), hang))
 		},
 	} {
 		config := cluster.Config{ReplicationFactor: 1, VirtualNodes: 50}
@@ -107,10 +97,11 @@ func TestGC_CollectionContinuesAtItsCheckpoint(t *testing.T) {
 		// Each range seems to have so many records that the rate limit makes the collection long.
 		var first atomic.Pointer[ring.Token]
 		n := c.Node("n1")
-		n.Intercept(garbageScans{n.Store(), func(_ context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
+		findGarbage := func(_ context.Context, _ coord.Header, req coord.GarbageRequest) (coord.ScanPage, error) {
 			first.CompareAndSwap(nil, &req.Span.First)
 			return coord.ScanPage{Visited: 150_000}, nil
-		}})
+		}
+		n.Intercept(cluster.Override(n.Store(), findGarbage))
 		runUntil := func(what string, checkpoint bool) (progress float64) {
 			ctx, stop := context.WithCancel(c.Context())
 			var running sync.WaitGroup

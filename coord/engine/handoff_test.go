@@ -183,7 +183,7 @@ func TestHandoff_HintsOfADeletedTenant(t *testing.T) {
 		must.Eventually(t, "the hints kept", func() bool { return int(backlogOf(t, e, "n2").Hints) == 11 })
 		away.SetReach(cluster.Up)
 		awaitNoBacklog(t, c, e)
-		page, err := away.Store().Scan(t.Context(), coord.ScanRequest{
+		page, err := coord.Ask(t.Context(), away.Store(), coord.Header{}, coord.ScanRequest{
 			Span: ring.Everything(), Keyspace: "gone", Limit: 100,
 		})
 		if err != nil || len(page.Items) != 0 {

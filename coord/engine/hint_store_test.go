@@ -60,14 +60,13 @@ func TestHandoff_RangeIsDirtyUntilCompared(t *testing.T) {
 		away := c.Node("n2")
 		var calls atomic.Int64
 		store := away.Store()
-		away.Intercept(checksummer{
-			store, func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-				if calls.Add(1) == 1 {
-					return nil, fmt.Errorf("%w: planted", coord.ErrReplicaUnavailable)
-				}
-				return store.Checksums(ctx, r)
-			},
-		})
+		checksums := func(ctx context.Context, h coord.Header, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+			if calls.Add(1) == 1 {
+				return nil, fmt.Errorf("%w: planted", coord.ErrReplicaUnavailable)
+			}
+			return coord.Ask(ctx, store, h, r)
+		}
+		away.Intercept(cluster.Override(store, checksums))
 		hints := &observedStore{BacklogStore: c.Metadata}
 		const keys = 20
 		var cleaned atomic.Int64

@@ -74,7 +74,8 @@ func awaitEqualNodes(t testing.TB, c *cluster.Cluster) {
 	must.Eventually(t, "all nodes hold the same", func() bool {
 		var first []coord.SpanChecksums
 		for _, n := range c.Nodes() {
-			sums, err := n.Store().Checksums(t.Context(), coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
+			compare := coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}}
+			sums, err := coord.Ask(t.Context(), n.Store(), coord.Header{}, compare)
 			if err != nil {
 				t.Fatal(err)
 			}

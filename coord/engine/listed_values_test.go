@@ -27,14 +27,8 @@ type valueCounter struct {
 	node *cluster.Node
 }
 
-func (v valueCounter) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	return v.list(ctx, req, v.Replica.List)
-}
-
-func (v valueCounter) ClaimRange(
-	ctx context.Context, req coord.ListRequest, claim coord.Claim,
-) (coord.ScanPage, error) {
-	return v.list(ctx, req, cluster.Claiming(v.Replica, claim))
+func (v valueCounter) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	return cluster.AroundListings(ctx, v.Replica, h, req, v.list)
 }
 
 func (v valueCounter) list(

@@ -130,9 +130,10 @@ func TestKV_PagePositionsHideOtherTenants(t *testing.T) {
 		for i := range ends {
 			end := &ends[i]
 			for _, node := range c.Nodes() {
-				node.Intercept(lister{node.Store(), func(context.Context, coord.ListRequest) (coord.ScanPage, error) {
+				list := func(context.Context, coord.Header, coord.ListRequest) (coord.ScanPage, error) {
 					return coord.ScanPage{Next: end}, nil
-				}})
+				}
+				node.Intercept(cluster.Override(node.Store(), list))
 			}
 			page, err := coordinator.Keys(t.Context(), coord.KeysRequest{
 				Tenant: cluster.Tenant, After: new(coord.Cursor), Limit: 10,
@@ -166,15 +167,16 @@ func countScans(c *cluster.Cluster, fails func(coord.ListRequest) bool) *scanCos
 	cost := new(scanCost)
 	for _, n := range c.Nodes() {
 		store := n.Store()
-		n.Intercept(lister{store, func(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
-			page, err := store.List(ctx, r)
+		list := func(ctx context.Context, h coord.Header, r coord.ListRequest) (coord.ScanPage, error) {
+			page, err := coord.Ask(ctx, store, h, r)
 			if fails != nil && fails(r) {
 				return coord.ScanPage{}, coord.ErrReplicaUnavailable
 			}
 			cost.calls.Add(1)
 			cost.keys.Add(int64(len(page.Items)))
 			return page, err
-		}})
+		}
+		n.Intercept(cluster.Override(store, list))
 	}
 	return cost
 }
@@ -279,10 +281,11 @@ func TestKV_PageIsFullDespiteASilentNode(t *testing.T) {
 			put(t, e, key, "v", coord.All)
 		}
 		n := c.Node("n3")
-		n.Intercept(lister{n.Store(), func(ctx context.Context, _ coord.ListRequest) (coord.ScanPage, error) {
+		list := func(ctx context.Context, _ coord.Header, _ coord.ListRequest) (coord.ScanPage, error) {
 			<-ctx.Done()
 			return coord.ScanPage{}, ctx.Err()
-		}})
+		}
+		n.Intercept(cluster.Override(n.Store(), list))
 		if page := listPage(t, e, coord.KeysRequest{Limit: len(want)}); !slices.Equal(page.Keys, want) {
 			t.Errorf("the page has %q, want %q", page.Keys, want)
 		}

@@ -18,7 +18,8 @@ func raiseLowWaterMark(t *testing.T, c *cluster.Cluster, key string) {
 		Range: coord.RangeOf(plainToken(cluster.Tenant, key)), Timestamp: time.Now().UnixNano(),
 	}
 	for _, n := range c.Nodes() {
-		if _, err := n.Store().Floors(t.Context(), 0, 0, []coord.LowWaterMark{mark}); err != nil {
+		raise := coord.LowWaterMarksRequest{Raise: []coord.LowWaterMark{mark}}
+		if _, err := coord.Ask(t.Context(), n.Store(), coord.Header{}, raise); err != nil {
 			t.Fatal(err)
 		}
 	}

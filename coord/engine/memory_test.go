@@ -20,17 +20,13 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/fakenode"
 	"github.com/pairdb/coordinator/ops/test/support/must"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // memory is a replica without a disk, to measure the engine alone.
 type memory struct {
 	fakenode.Empty
-	coord.Snapshotter
-	coord.Eraser
 	mu   sync.Mutex
 	data map[string]coord.Version
-	id   string
 }
 
 // doRound serves a multi-key round that has no rivals.
@@ -70,39 +66,11 @@ func (m *memory) Do(c *coord.Call) {
 	c.Finish(nil)
 }
 func (*memory) Unavailable() error { return nil }
-func (m *memory) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
-	return coord.ChangesPage{}, errors.ErrUnsupported
-}
 
-func (m *memory) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{ID: m.id, UUID: m.id, Generation: 1, Supports: coord.SupportedVersions()}, nil
-}
 func (*memory) Heartbeat() coord.Heartbeat {
 	return coord.Heartbeat{Incarnation: 1, Wall: time.Now(), At: time.Now()}
 }
-func (*memory) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
-	return coord.CatalogResponse{}, nil
-}
-func (*memory) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
-func (*memory) Strip(context.Context, int64) (bool, error)              { return false, nil }
-func (*memory) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
-func (*memory) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
-	return coord.PruneResponse{}, coord.ErrIndexIncomplete
-}
 
-func (*memory) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
-	return coord.ForgetResponse{}, nil
-}
-func (*memory) Discard(context.Context, uint64, []ring.Span) error { return nil }
-func (*memory) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
-	return nil, nil
-}
-func (*memory) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	return make([]coord.SpanChecksums, len(req.Spans)), nil
-}
-func (*memory) Sizes(_ context.Context, keyspaces []string) ([]coord.Usage, error) {
-	return make([]coord.Usage, len(keyspaces)), nil
-}
 func (*memory) Close() error { return nil }
 
 // startOnMemory starts an engine in real time. The harness would add allocations and latency.
@@ -121,7 +89,7 @@ func startOnMemoryAt(tb testing.TB, version coord.ClusterVersion) *engine.Coordi
 	must.Succeed(tb, err)
 	nodes := map[string]*memory{}
 	for _, id := range []string{"n1", "n2", "n3"} {
-		nodes[id] = &memory{id: id, data: map[string]coord.Version{}}
+		nodes[id] = &memory{Empty: fakenode.Empty{ID: id}, data: map[string]coord.Version{}}
 	}
 	e, err := engine.New(ctx, engine.Options{
 		Identity: identity, Metadata: metadata, Idempotency: struct{ coord.Idempotency }{}, // no request has a key

@@ -73,15 +73,16 @@ func (d downAt) Do(call *coord.Call) {
 	d.Replica.Do(call)
 }
 
-func (d downAt) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if req.Span.Contains(d.token) {
-		return coord.ScanPage{}, coord.ErrReplicaUnavailable
+func (d downAt) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.ScanRequest:
+		if req.Span.Contains(d.token) {
+			return nil, coord.ErrReplicaUnavailable
+		}
+	case coord.LowWaterMarksRequest:
+		return nil, coord.ErrReplicaUnavailable
 	}
-	return d.Replica.Scan(ctx, req)
-}
-
-func (downAt) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
-	return nil, coord.ErrReplicaUnavailable
+	return d.Replica.Ask(ctx, h, req)
 }
 
 // move makes these nodes a quorum of the key.

@@ -21,10 +21,13 @@ type renamed struct {
 	id string
 }
 
-func (r renamed) Describe(ctx context.Context) (coord.NodeDescription, error) {
-	who, err := r.Replica.Describe(ctx)
-	who.ID = r.id
-	return who, err
+func (r renamed) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.DescribeRequest); ok {
+		who, err := coord.Ask(ctx, r.Replica, h, req)
+		who.ID = r.id
+		return who, err
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 func TestRebalance_Nodes(t *testing.T) {
@@ -182,11 +185,12 @@ func TestRebalance_RebuildKnowsHowManyKeysItCopies(t *testing.T) {
 		n1 := c.Node("n1")
 		n1.LoseDisk()
 		store := n1.Store()
-		n1.Intercept(scanner{store, func(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
+		scan := func(ctx context.Context, h coord.Header, r coord.ScanRequest) (coord.ScanPage, error) {
 			m, _ := e.Members.RunningMigration()
 			estimate.CompareAndSwap(0, m.Total)
-			return store.Scan(ctx, r)
-		}})
+			return coord.Ask(ctx, store, h, r)
+		}
+		n1.Intercept(cluster.Override(store, scan))
 		completed(t, e, c.Add(n1))
 		if got := estimate.Load(); got != keys {
 			t.Errorf("the estimate is %d keys, want %d", got, keys)
@@ -196,9 +200,12 @@ func TestRebalance_RebuildKnowsHowManyKeysItCopies(t *testing.T) {
 
 type hangingAdvance struct{ coord.Replica }
 
-func (hangingAdvance) Advance(ctx context.Context, _, _ uint64) (uint64, error) {
-	<-ctx.Done()
-	return 0, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
+func (r hangingAdvance) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.RaiseGenerationRequest); ok {
+		<-ctx.Done()
+		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, ctx.Err())
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 // One node that does not respond must not keep the generations of the others from being

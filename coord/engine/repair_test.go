@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -15,12 +16,11 @@ func TestRepair_RepairWithPartialChecksums(t *testing.T) {
 		c := newCluster(t, 5)
 		for i, n := range c.Nodes() {
 			store := n.Store()
-			n.Intercept(checksummer{
-				store, func(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-					r.Spans = r.Spans[:min(len(r.Spans), i+1)]
-					return store.Checksums(ctx, r)
-				},
-			})
+			few := func(ctx context.Context, h coord.Header, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
+				r.Spans = r.Spans[:min(len(r.Spans), i+1)]
+				return coord.Ask(ctx, store, h, r)
+			}
+			n.Intercept(cluster.Override(store, few))
 		}
 		e := start(c, nil)
 		loser := c.Node("n3")

@@ -1,7 +1,6 @@
 package engine_test
 
 import (
-	"context"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -99,36 +98,6 @@ func holdIf(t *testing.T, holds func(*coord.Call) bool, nodes ...*cluster.Node) 
 
 func hold(t *testing.T, nodes ...*cluster.Node) (release func()) {
 	return holdIf(t, func(*coord.Call) bool { return true }, nodes...)
-}
-
-// scanner is a replica with another Scan.
-type scanner struct {
-	coord.Replica
-	scan func(context.Context, coord.ScanRequest) (coord.ScanPage, error)
-}
-
-func (s scanner) Scan(ctx context.Context, r coord.ScanRequest) (coord.ScanPage, error) {
-	return s.scan(ctx, r)
-}
-
-// lister is a replica with another List.
-type lister struct {
-	coord.Replica
-	list cluster.ListFunc
-}
-
-func (l lister) List(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
-	return l.list(ctx, r)
-}
-
-// checksummer is a replica with another Checksums.
-type checksummer struct {
-	coord.Replica
-	checksums func(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error)
-}
-
-func (s checksummer) Checksums(ctx context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	return s.checksums(ctx, r)
 }
 
 func versionAt(timestamp int64, value string) coord.Version {

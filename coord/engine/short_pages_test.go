@@ -191,10 +191,11 @@ func TestKV_NodeThatWasSlowGetsItsShareAgain(t *testing.T) {
 
 		// Pages are spread over all nodes at once, because they can afford the delay.
 		var pages atomic.Int64
-		n.Intercept(lister{n.Store(), func(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
+		list := func(ctx context.Context, h coord.Header, r coord.ListRequest) (coord.ScanPage, error) {
 			pages.Add(1)
-			return n.Store().List(ctx, r)
-		}})
+			return coord.Ask(ctx, n.Store(), h, r)
+		}
+		n.Intercept(cluster.Override(n.Store(), list))
 		for i := range 60 {
 			listPage(t, e, coord.KeysRequest{Prefix: fmt.Sprint(i), Limit: 10})
 		}

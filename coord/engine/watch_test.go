@@ -142,15 +142,18 @@ type changeLog struct {
 	first  atomic.Uint64 // the lowest position that is left
 }
 
-func (l *changeLog) Changes(ctx context.Context, r coord.ChangesRequest) (coord.ChangesPage, error) {
-	page, err := l.Replica.Changes(ctx, r)
-	switch {
-	case l.silent.Load():
-		return coord.ChangesPage{}, coord.ErrReplicaUnavailable
-	case r.After != 0 && r.After < l.first.Load():
-		return coord.ChangesPage{}, coord.ErrChangesForgotten
+func (l *changeLog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ChangesRequest); ok {
+		page, err := coord.Ask(ctx, l.Replica, h, req)
+		switch {
+		case l.silent.Load():
+			return nil, coord.ErrReplicaUnavailable
+		case req.After != 0 && req.After < l.first.Load():
+			return nil, coord.ErrChangesForgotten
+		}
+		return page, err
 	}
-	return page, err
+	return l.Replica.Ask(ctx, h, req)
 }
 
 type changeLogs []*changeLog
@@ -172,7 +175,8 @@ func (logs changeLogs) writeAndTruncate(t testing.TB, e *engine.Coordinator, key
 	}
 	put(t, e, key, value, coord.All)
 	for _, l := range logs {
-		page, err := l.Replica.Changes(t.Context(), coord.ChangesRequest{Keyspace: cluster.Tenant, Limit: 1})
+		poll := coord.ChangesRequest{Keyspace: cluster.Tenant, Limit: 1}
+		page, err := coord.Ask(t.Context(), l.Replica, coord.Header{}, poll)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -318,11 +322,11 @@ type requestCounter struct {
 	behind *atomic.Int64
 }
 
-func (r requestCounter) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
-	if req.After != 0 && req.Wait == 0 {
+func (r requestCounter) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ChangesRequest); ok && req.After != 0 && req.Wait == 0 {
 		r.behind.Add(1)
 	}
-	return r.Replica.Changes(ctx, req)
+	return r.Replica.Ask(ctx, h, req)
 }
 
 // quietWatches opens a watch for each prefix, and waits until all have nothing to do.

@@ -93,7 +93,7 @@ func (k *core) checkEmbedded(ctx context.Context, t *coord.Topology) (taken erro
 		if registered == nil {
 			continue
 		}
-		who, err := k.nodes[id].Describe(ctx)
+		who, err := coord.Describe(ctx, k.nodes[id])
 		if err != nil || who.UUID == registered.UUID {
 			return err
 		}

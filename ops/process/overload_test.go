@@ -24,7 +24,6 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/support/fakenode"
-	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
@@ -39,9 +38,6 @@ var overloadFor = flag.Duration("overload.for", 30*time.Second, "how long each p
 // as many in its queue as a storage node's link does.
 type capped struct {
 	fakenode.Empty
-	coord.Snapshotter
-	coord.Eraser
-	id    string
 	queue chan *coord.Call
 	stop  chan struct{}
 	done  chan struct{}
@@ -50,7 +46,7 @@ type capped struct {
 
 func newCapped(id string, perSecond int) *capped {
 	c := &capped{
-		id:    id,
+		Empty: fakenode.Empty{ID: id},
 		queue: make(chan *coord.Call, 4096),
 		stop:  make(chan struct{}),
 		done:  make(chan struct{}),
@@ -102,38 +98,7 @@ func (c *capped) Do(call *coord.Call) {
 }
 func (c *capped) Unavailable() error         { return nil }
 func (c *capped) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
-func (*capped) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
-	return coord.CatalogResponse{}, nil
-}
-func (*capped) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
-func (*capped) Strip(context.Context, int64) (bool, error)              { return false, nil }
-func (*capped) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
-func (*capped) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
-	return coord.PruneResponse{}, coord.ErrIndexIncomplete
-}
 
-func (*capped) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
-	return coord.ForgetResponse{}, nil
-}
-func (*capped) Discard(context.Context, uint64, []ring.Span) error { return nil }
-func (c *capped) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
-	return nil, nil
-}
-func (c *capped) Checksums(_ context.Context, r coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	return make([]coord.SpanChecksums, len(r.Spans)), nil
-}
-func (c *capped) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{
-		ID: c.id, UUID: "uuid-" + c.id, Generation: 1, Supports: coord.SupportedVersions(),
-	}, nil
-}
-func (c *capped) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
-	return coord.ChangesPage{}, coord.ErrReplicaUnavailable
-}
-
-func (c *capped) Sizes(_ context.Context, keyspaces []string) ([]coord.Usage, error) {
-	return make([]coord.Usage, len(keyspaces)), nil
-}
 func (c *capped) Close() error {
 	close(c.stop)
 	<-c.done

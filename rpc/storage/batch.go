@@ -47,6 +47,14 @@ type batch struct {
 
 func (b *batch) len() int { return len(b.message.Operations) }
 
+// timeLeft returns the time until a call's deadline, and at most maxCallTime.
+func timeLeft(call *coord.Call) time.Duration {
+	if call.Deadline.IsZero() {
+		return maxCallTime
+	}
+	return min(time.Until(call.Deadline), maxCallTime)
+}
+
 // add appends a call to the batch. left is the time until the call's deadline.
 func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge bool) {
 	n := b.len()
@@ -68,6 +76,7 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 		Reserve:     uint32(call.Reserve),
 		TimeoutMs:   uint32(min(max(left.Milliseconds(), 1), maxCallTime.Milliseconds())),
 		AcceptLarge: acceptLarge,
+		MaxValue:    uint32(call.MaxValue),
 		HoldUs:      uint32(min(call.Hold, maxHold).Microseconds()),
 		Repeats:     call.Repeats,
 		Claim:       int64(call.Priority.Since),

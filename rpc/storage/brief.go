@@ -10,8 +10,33 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
+// listingMessage is like pageMessage, but the items of a brief listing travel as columns.
+func listingMessage(req coord.ListRequest, page coord.ScanPage) *storagepb.ScanResponse {
+	items := page.Items
+	if !req.Brief || len(items) == 0 {
+		return pageMessage(req, page)
+	}
+
+	page.Items = nil
+	resp := pageMessage(req, page)
+	resp.Brief = briefMessage(&req, items)
+	if sent := len(resp.Brief.Keys); sent < len(items) {
+		resp.Next = positionMessage(&items[sent-1].Position)
+	}
+	return resp
+}
+
+// readListing is the inverse of listingMessage.
+func readListing(req coord.ListRequest, resp *storagepb.ScanResponse) (coord.ScanPage, error) {
+	page, err := readPage(req, resp)
+	if err == nil && resp.Brief != nil {
+		page.Items, err = readBrief(&req, resp.Brief)
+	}
+	return page, err
+}
+
 // briefMessage encodes the first items of a brief listing, until they exceed scanPageBytes.
-func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb.BriefItems {
+func briefMessage(req *coord.ListRequest, items []coord.ScanItem) *storagepb.BriefItems {
 	const usualHeadBytes, maxFixedBytes = 32, 20
 	n := len(items)
 	size := 0
@@ -38,9 +63,9 @@ func briefMessage(req *storagepb.ScanRequest, items []coord.ScanItem) *storagepb
 }
 
 // readBrief decodes the items of a brief listing. Only their values share memory with the message.
-func readBrief(req *storagepb.ScanRequest, m *storagepb.BriefItems) ([]coord.ScanItem, error) {
+func readBrief(req *coord.ListRequest, m *storagepb.BriefItems) ([]coord.ScanItem, error) {
 	n := len(m.Keys)
-	if n > int(req.Limit) || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n || len(m.Decided) != n {
+	if n > req.Limit || len(m.Tokens) != n || len(m.Sizes) != n || len(m.EndsFolder) != n || len(m.Decided) != n {
 		return nil, corrupt("%d keys, want at most %d, and as many entries in each column",
 			n, req.Limit)
 	}

@@ -1,49 +1,12 @@
 package storage
 
 import (
-	"bytes"
-	"context"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
-	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
-
-// Catalog updates and then reads the storage node's copy of the topology and the tenant records.
-func (c *Client) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	m, err := unary(ctx, c, "catalog of", c.waits(), c.stub.Catalog, &storagepb.CatalogRequest{
-		NodeId: req.NodeID, Uuid: req.UUID, Stamp: stampMessage(req.Stamp), Topology: req.Topology,
-		Tenants: convert.Each(req.Tenants, tenantMessage), From: req.From, Limit: int32(req.Limit),
-		ChangedSince: req.ChangedSince,
-	})
-	if err != nil {
-		return coord.CatalogResponse{}, err
-	}
-	return coord.CatalogResponse{
-		NodeID: strings.Clone(m.NodeId), UUID: strings.Clone(m.Uuid), Epoch: m.Epoch, Stamp: readStamp(m.Stamp),
-		Topology: bytes.Clone(m.Topology), Tenants: convert.Each(m.Tenants, readTenant), Checksum: m.Checksum,
-		Unrecorded: convert.Each(m.Unrecorded, strings.Clone), OnlyChanges: m.OnlyChanges,
-	}, nil
-}
-
-// Catalog updates and then reads this node's copy of the topology and the tenant records.
-func (s *service) Catalog(ctx context.Context, m *storagepb.CatalogRequest) (*storagepb.CatalogResponse, error) {
-	resp, err := s.replica.Catalog(ctx, coord.CatalogRequest{
-		NodeID: m.NodeId, UUID: m.Uuid, Stamp: readStamp(m.Stamp), Topology: m.Topology,
-		Tenants: convert.Each(m.Tenants, readTenant), From: m.From, Limit: int(m.Limit), ChangedSince: m.ChangedSince,
-	})
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	return &storagepb.CatalogResponse{
-		NodeId: resp.NodeID, Uuid: resp.UUID, Epoch: resp.Epoch,
-		Stamp: stampMessage(resp.Stamp), Topology: resp.Topology,
-		Tenants: convert.Each(resp.Tenants, tenantMessage), Checksum: resp.Checksum, Unrecorded: resp.Unrecorded,
-		OnlyChanges: resp.OnlyChanges,
-	}, nil
-}
 
 func stampMessage(s coord.TopologyStamp) *storagepb.TopologyStamp {
 	return &storagepb.TopologyStamp{Cluster: s.Cluster, Epoch: s.Epoch, Version: s.Version, Ring: s.Ring}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,9 +16,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
-	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
@@ -219,200 +216,6 @@ func (c *Client) namingDisk(ctx context.Context) context.Context {
 		return ctx
 	}
 	return metadata.AppendToOutgoingContext(ctx, diskHeader, c.opts.UUID)
-}
-
-// failFast is the option of a unary call that never waits for a connection in backoff.
-var failFast = grpc.WaitForReady(false)
-
-// unary makes a unary call that takes at most maxUnaryTime, and converts a failure to the errors of
-// package coord. The text of an error begins with action and the node's name. A response that reports
-// a stale epoch becomes a *coord.StaleRingError.
-func unary[Request, Response any](ctx context.Context, c *Client, action string, wait grpc.CallOption,
-	method func(context.Context, *Request, ...grpc.CallOption) (*Response, error), req *Request) (*Response, error) {
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := method(c.namingDisk(ctx), req, wait)
-	if err != nil {
-		return nil, unaryError(ctx, action+" "+c.opts.name(), err)
-	}
-	if m, ok := any(resp).(interface{ GetStaleEpoch() uint64 }); ok && m.GetStaleEpoch() != 0 {
-		return nil, c.staleRing(m.GetStaleEpoch())
-	}
-	return resp, nil
-}
-
-// staleRing returns the error of a call that the node has rejected, because it knows a later epoch.
-func (c *Client) staleRing(epoch uint64) error {
-	return fmt.Errorf("%s: %w", c.opts.name(), &coord.StaleRingError{Epoch: epoch})
-}
-
-// Describe returns the node's identity and disk usage.
-func (c *Client) Describe(ctx context.Context) (coord.NodeDescription, error) {
-	resp, err := unary(ctx, c, "describe", c.waits(), c.stub.Describe, new(storagepb.DescribeRequest))
-	if err != nil {
-		return coord.NodeDescription{}, err
-	}
-	return coord.NodeDescription{
-		ID:      resp.Id,
-		UUID:    resp.Uuid,
-		Zone:    strings.Clone(resp.Zone),
-		Version: strings.Clone(resp.Version),
-		Supports: coord.ClusterVersions{
-			Oldest: coord.ClusterVersion(resp.OldestClusterVersion),
-			Newest: coord.ClusterVersion(resp.NewestClusterVersion),
-		},
-		Keys:             resp.Keys,
-		InternalKeys:     resp.InternalKeys,
-		Bytes:            resp.Bytes,
-		DiskUsedFraction: resp.DiskUsedFraction,
-		Space:            coord.DiskSpace{Used: resp.DiskUsed, Free: resp.DiskFree, Reserve: resp.DiskReserve},
-		Generation:       resp.Generation,
-		Epoch:            resp.Epoch,
-		Cluster:          strings.Clone(resp.Cluster),
-		Damaged:          ring.Union(convert.Each(resp.Damaged, readSpan), coord.MaxDamagedSpans),
-		Stalled:          time.Duration(resp.Stalled),
-		LostGeneration:   resp.Forfeited,
-		ErasedBefore:     resp.ErasedBefore,
-		DiskFull:         resp.DiskFull,
-	}, nil
-}
-
-// Sizes returns how many bytes the node stores in keyspaces.
-func (c *Client) Sizes(ctx context.Context, keyspaces []string) ([]coord.Usage, error) {
-	resp, err := unary(ctx, c, "sizes of keyspaces on", c.waits(), c.stub.Sizes,
-		&storagepb.SizesRequest{Keyspaces: keyspaces})
-	if err != nil {
-		return nil, err
-	}
-	if len(resp.Bytes) != len(keyspaces) {
-		return nil, fmt.Errorf("%w: %s sent %d sizes for %d keyspaces",
-			coord.ErrReplicaUnavailable, c.opts.name(), len(resp.Bytes), len(keyspaces))
-	}
-	sizes := make([]coord.Usage, len(keyspaces))
-	for i := range sizes {
-		if i < len(resp.Overheads) {
-			o := resp.Overheads[i]
-			sizes[i] = coord.Usage{
-				LeasesAndReceipts: o.LeasesAndReceipts, Tombstones: o.Tombstones, Transient: o.Transient,
-				Leases: o.Leases, EndedLeases: o.EndedLeases, Stamped: o.Stamped,
-			}
-		}
-		sizes[i].Live = resp.Bytes[i]
-	}
-	return sizes, nil
-}
-
-// Strip makes the node free the bytes of values whose expiry is earlier than the argument before.
-func (c *Client) Strip(ctx context.Context, before int64) (more bool, err error) {
-	resp, err := unary(ctx, c, "strip expired values on", c.waits(),
-		c.stub.Strip, &storagepb.StripRequest{Before: before})
-	return resp.GetMore(), err
-}
-
-// Checksums returns a checksum of the node's data in each requested token range.
-func (c *Client) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, notSent("checksums of %s: %d spans, want at most %d",
-			c.opts.name(), len(req.Spans), coord.MaxChecksumSpans)
-	}
-	m := &storagepb.ChecksumsRequest{
-		Epoch: req.Epoch, Keyspace: req.Keyspace, Spans: convert.Each(req.Spans, spanMessage), Sizes: req.Sizes,
-	}
-	resp, err := unary(ctx, c, "checksums of", c.waits(), c.stub.Checksums, m)
-	if err != nil {
-		return nil, err
-	}
-	checksums, err := readChecksums(resp, len(req.Spans))
-	if err != nil {
-		return nil, malformed("checksums of %s: %v", c.opts.name(), err)
-	}
-	return checksums, nil
-}
-
-// Floors raises the timestamps that new versions in the given token ranges must exceed, and returns these
-// timestamps for all ranges of the node.
-func (c *Client) Floors(
-	ctx context.Context, epoch, generation uint64, raise []coord.LowWaterMark,
-) ([]coord.LowWaterMark, error) {
-	resp, err := unary(ctx, c, "low-water marks of", c.waits(), c.stub.Floors, &storagepb.FloorsRequest{
-		Epoch: epoch, Generation: generation, Raise: convert.Each(raise, lowWaterMarkMessage),
-	})
-	if err != nil {
-		return nil, err
-	}
-	marks, err := readLowWaterMarks(resp.LowWaterMarks)
-	if err != nil {
-		return nil, malformed("low-water marks of %s: %v", c.opts.name(), err)
-	}
-	return marks, nil
-}
-
-// Changes returns which keys have changed, or waits for the next change.
-func (c *Client) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
-	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return coord.ChangesPage{}, notSent("changes of %s: limit is %d, want 1 to %d",
-			c.opts.name(), req.Limit, coord.MaxScanPage)
-	}
-	resp, err := c.askForChanges(ctx, req.Wait > 0, &storagepb.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: uint32(req.Limit), Prefixes: req.Filter,
-		WaitMs: uint32(req.Wait.Milliseconds()), Generation: req.Generation, Now: req.Now,
-	})
-	if err != nil {
-		return coord.ChangesPage{}, err
-	}
-	if resp.Forgotten {
-		return coord.ChangesPage{}, fmt.Errorf("changes of %s: %w", c.opts.name(), coord.ErrChangesForgotten)
-	}
-	page := coord.ChangesPage{
-		Next: resp.Next, More: resp.More, Epoch: resp.Epoch, Changes: make([]coord.KeyChange, len(resp.Changes)),
-	}
-	for i, m := range resp.Changes {
-		// A change may be kept for long, and must not hold on to a message with the pages of other keyspaces.
-		writer := coord.Writer{ID: strings.Clone(m.WriterId), Incarnation: m.WriterIncarnation}
-		page.Changes[i] = coord.KeyChange{
-			Key: strings.Clone(m.Key), Version: coord.Ballot{Timestamp: m.Timestamp, Writer: writer}, At: m.At,
-		}
-	}
-	return page, nil
-}
-
-// askForChanges sends a request that waits over the stream of polls. The other requests are from single watches that
-// begin or catch up. They are unary, so that the many watches of one tenant cannot fill the stream.
-func (c *Client) askForChanges(
-	ctx context.Context, waits bool, req *storagepb.ChangesRequest,
-) (*storagepb.ChangesResponse, error) {
-	if !waits {
-		return unary(ctx, c, "changes of", c.waits(), c.stub.Changes, req)
-	}
-	ctx, cancel := context.WithTimeout(ctx, maxUnaryTime)
-	defer cancel()
-	resp, err := c.polls.poll(ctx, req)
-	if err != nil {
-		return nil, unaryError(ctx, "changes of "+c.opts.name(), err)
-	}
-	return resp, nil
-}
-
-// Advance raises the counter on the node's disk by which an outdated copy of the disk is recognized.
-func (c *Client) Advance(ctx context.Context, known, least uint64) (uint64, error) {
-	resp, err := unary(ctx, c, "raise the generation of", failFast, c.stub.Advance,
-		&storagepb.AdvanceRequest{Known: known, Least: least})
-	return resp.GetGeneration(), err
-}
-
-// Clear deletes everything on the node's disk if the disk is an outdated copy: if the disk's counter (see
-// Advance) is less than the argument below.
-func (c *Client) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
-	resp, err := unary(ctx, c, "clear the disk of", failFast, c.stub.Clear,
-		&storagepb.ClearRequest{Below: below, Uuid: uuid})
-	return resp.GetCleared(), err
-}
-
-// Discard deletes the node's keys in the damaged token ranges within spans, so that the keys can be written again.
-func (c *Client) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
-	_, err := unary(ctx, c, "discard the damaged ranges of", c.waits(), c.stub.Discard,
-		&storagepb.DiscardRequest{Epoch: epoch, Spans: convert.Each(spans, spanMessage)})
-	return err
 }
 
 // Close closes the connections. Calls in flight fail with coord.ErrReplicaUnavailable.

@@ -119,10 +119,11 @@ func TestUnconnectedNodeRejectsAtOnce(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "connection refused") &&
 			strings.Contains(err.Error(), "storage-1")
 	})
-	if _, err := client.Describe(testContext(t)); !errors.Is(err, coord.ErrReplicaUnavailable) {
+	if _, err := coord.Describe(testContext(t), client); !errors.Is(err, coord.ErrReplicaUnavailable) {
 		t.Errorf("describe: got %v", err)
 	}
-	_, err = client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1})
+	scan := coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 1}
+	_, err = coord.Ask(testContext(t), client, coord.Header{}, scan)
 	if !errors.Is(err, coord.ErrReplicaUnavailable) {
 		t.Errorf("scan: got %v", err)
 	}
@@ -450,7 +451,7 @@ func TestScanPagesAreCut(t *testing.T) {
 	seen := 0
 	pages := 0
 	for {
-		page, err := client.Scan(testContext(t), coord.ScanRequest{
+		page, err := coord.Ask(testContext(t), client, coord.Header{}, coord.ScanRequest{
 			Span: ring.Everything(), Keyspace: "t", After: after, Limit: coord.MaxScanPage,
 		})
 		if err != nil {
@@ -473,7 +474,8 @@ func TestScanPagesAreCut(t *testing.T) {
 	if seen != keys || pages < 2 {
 		t.Errorf("%d keys in %d pages, want %d in more than one", seen, pages, keys)
 	}
-	_, err := client.Scan(testContext(t), coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 0})
+	scan := coord.ScanRequest{Span: ring.Everything(), Keyspace: "t", Limit: 0}
+	_, err := coord.Ask(testContext(t), client, coord.Header{}, scan)
 	if err == nil {
 		t.Error("a scan of no keys was accepted")
 	}

@@ -75,7 +75,7 @@ func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			options := pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1, Sync: true}
 			s := servePebble(t, options, Options{})
-			if _, err := s.Advance(t.Context(), 0, 0); err != nil {
+			if _, err := coord.Ask(t.Context(), s, coord.Header{}, coord.RaiseGenerationRequest{}); err != nil {
 				t.Fatal(err)
 			}
 			s.stop(t)
@@ -84,7 +84,7 @@ func TestNodeIsToldOfItsLastSyncedCommit(t *testing.T) {
 				t.Fatal(err)
 			}
 			s = servePebble(t, options, Options{})
-			who, err := s.Describe(t.Context())
+			who, err := coord.Describe(t.Context(), s)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,11 +121,11 @@ func TestUnaryCallsReachOnlyTheExpectedDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stranger.Close()
-	_, err = stranger.Advance(t.Context(), 0, 100)
+	_, err = coord.Ask(t.Context(), stranger, coord.Header{}, coord.RaiseGenerationRequest{AtLeast: 100})
 	if !strings.Contains(fmt.Sprint(err), "want another-disk") {
 		t.Errorf("got %v, want a refusal", err)
 	}
-	if who, err := s.Describe(t.Context()); err != nil || who.Generation >= 100 {
+	if who, err := coord.Describe(t.Context(), s); err != nil || who.Generation >= 100 {
 		t.Errorf("the disk has generation %d: %v", who.Generation, err)
 	}
 }
@@ -152,7 +152,7 @@ func TestSizesTellLeasesAndStampedKeysApart(t *testing.T) {
 		Transient: stamped, Stamped: stamped,
 	}
 	must.Eventually(t, fmt.Sprintf("the sizes are %+v", want), func() bool {
-		sizes, err := s.Sizes(t.Context(), []string{"t"})
+		sizes, err := coord.Ask(t.Context(), s, coord.Header{}, coord.SizesRequest{Keyspaces: []string{"t"}})
 		return err == nil && sizes[0] == want
 	})
 }

@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
-	"unicode/utf8"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
@@ -48,61 +45,102 @@ func corrupt(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", coord.ErrCorrupt, fmt.Sprintf(format, args...))
 }
 
-// unaryCodes are the status codes by which unary calls report errors of package coord. The first match decides.
-var unaryCodes = []struct {
-	kind error
-	code codes.Code
-}{
-	{coord.ErrCorrupt, codes.DataLoss},
-	{coord.ErrSnapshotLost, codes.NotFound},
-	{coord.ErrIndexIncomplete, codes.FailedPrecondition},
-	{coord.ErrOverloaded, codes.Aborted}, // gRPC itself uses ResourceExhausted, for messages that are too large.
-}
-
-// unaryError returns the error of a failed unary call, without gRPC's prefix.
-func unaryError(ctx context.Context, what string, err error) error {
-	kinds := []error{coord.ErrReplicaUnavailable}
+// failedCall puts what was attempted before the text of an error, and adds the error of ctx, if that has ended.
+func failedCall(ctx context.Context, what string, err error) error {
+	kinds := []error{err}
 	if cause := ctx.Err(); cause != nil {
 		kinds = append(kinds, cause)
 	}
-	for _, c := range unaryCodes {
-		if c.code == status.Code(err) {
-			kinds = append(kinds, c.kind)
+	return &callError{text: what + ": " + err.Error(), kinds: kinds}
+}
+
+// errorKinds are the errors without fields that cross the network. coord.ErrClusterVersion is not among them, because
+// a coordinator would take it for its own, and stop.
+var errorKinds = [...]error{
+	storagepb.ErrorKind_ERROR_KIND_REPLICA_UNAVAILABLE: coord.ErrReplicaUnavailable,
+	storagepb.ErrorKind_ERROR_KIND_REPLICA_REJECTED:    coord.ErrReplicaRejected,
+	storagepb.ErrorKind_ERROR_KIND_DISK_FULL:           coord.ErrDiskFull,
+	storagepb.ErrorKind_ERROR_KIND_CORRUPT:             coord.ErrCorrupt,
+	storagepb.ErrorKind_ERROR_KIND_SNAPSHOT_LOST:       coord.ErrSnapshotLost,
+	storagepb.ErrorKind_ERROR_KIND_INDEX_INCOMPLETE:    coord.ErrIndexIncomplete,
+	storagepb.ErrorKind_ERROR_KIND_OVERLOADED:          coord.ErrOverloaded,
+	storagepb.ErrorKind_ERROR_KIND_CHANGES_FORGOTTEN:   coord.ErrChangesForgotten,
+	storagepb.ErrorKind_ERROR_KIND_PROMISES_OPEN:       coord.ErrPromisesOpen,
+	storagepb.ErrorKind_ERROR_KIND_LARGE_FOR_ROUND:     coord.ErrLargeForRound,
+	storagepb.ErrorKind_ERROR_KIND_INVALID_REQUEST:     coord.ErrInvalidRequest,
+	storagepb.ErrorKind_ERROR_KIND_INVARIANT:           coord.ErrInvariant,
+}
+
+// failureMessage encodes an error of a node, for every call and every route.
+func failureMessage(err error) *storagepb.Failure {
+	m := &storagepb.Failure{Text: textOf(err), MissingKeys: namesMessage(missingKeysOf(err))}
+	for number, kind := range errorKinds {
+		if errors.Is(err, kind) {
+			m.Kinds = append(m.Kinds, storagepb.ErrorKind(number))
 		}
 	}
-	return &callError{text: what + ": " + status.Convert(err).Message(), kinds: kinds}
-}
-
-// unaryStatus converts an error of the replica to a gRPC status, and nil to nil. gRPC sends no response with an error.
-func unaryStatus(err error) error {
-	if err == nil {
-		return nil
+	if e, ok := errors.AsType[*coord.StaleRingError](err); ok {
+		m.StaleEpoch = e.Epoch
 	}
-	_, text := codeOf(err)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return status.Error(codes.DeadlineExceeded, text)
+	if e, ok := errors.AsType[*coord.OlderDiskError](err); ok {
+		m.OlderDisk = &storagepb.OlderDisk{Generation: e.Generation, Known: e.Known}
 	}
-	for _, c := range unaryCodes {
-		if errors.Is(err, c.kind) {
-			return status.Error(c.code, text)
+	if e, ok := errors.AsType[*coord.PreemptedError](err); ok {
+		m.Preempted = &storagepb.Preempted{
+			Above: e.Above, Busy: e.Busy, Overdue: e.Overdue, KeyIndex: uint32(e.KeyIndex),
 		}
 	}
-	return status.Error(codes.Unavailable, text)
+	return m
 }
 
-// epochOf returns the epoch in a *coord.StaleRingError, and 0 for other errors.
-func epochOf(err error) uint64 {
-	if stale, ok := errors.AsType[*coord.StaleRingError](err); ok {
-		return stale.Epoch
+// readFailure is the inverse of failureMessage. The result shares no memory with the message.
+func readFailure(m *storagepb.Failure) error {
+	var kinds []error
+	if m.StaleEpoch != 0 {
+		kinds = append(kinds, &coord.StaleRingError{Epoch: m.StaleEpoch})
 	}
-	return 0
+	if e := m.OlderDisk; e != nil {
+		kinds = append(kinds, &coord.OlderDiskError{Generation: e.Generation, Known: e.Known})
+	}
+	if e := m.Preempted; e != nil {
+		kinds = append(kinds, &coord.PreemptedError{
+			Above: e.Above, Busy: e.Busy, Overdue: e.Overdue, KeyIndex: int(e.KeyIndex),
+		})
+	}
+	if len(m.MissingKeys) > 0 {
+		kinds = append(kinds, &coord.MissingKeysError{Keys: readNames(m.MissingKeys)})
+	}
+	for _, number := range m.Kinds {
+		if number > 0 && int(number) < len(errorKinds) {
+			kinds = append(kinds, errorKinds[number])
+		}
+	}
+
+	// Unless the node says otherwise, the call may have taken effect.
+	if !slices.Contains(kinds, coord.ErrReplicaRejected) && !slices.Contains(kinds, coord.ErrChangesForgotten) {
+		kinds = append(kinds, coord.ErrReplicaUnavailable)
+	}
+	return &callError{text: readText(m.Text), kinds: kinds}
 }
 
-// preemptionOf returns the *coord.PreemptedError in an error, or nil.
-func preemptionOf(err error) *coord.PreemptedError {
-	preempted, _ := errors.AsType[*coord.PreemptedError](err)
-	return preempted
+// errorOf returns the error of a reply, or nil.
+func errorOf(r *storagepb.Reply) error {
+	switch {
+	case r.Failure != nil:
+		return readFailure(r.Failure)
+	case r.Code != storagepb.Code_CODE_OK:
+		return untypedReplyError(r)
+	}
+	return nil
 }
+
+// textOf returns the text of an error for a message.
+func textOf(err error) string {
+	return strings.ToValidUTF8(convert.Shorten(err.Error(), maxErrorBytes), "")
+}
+
+// readText copies the text of an error out of a message.
+func readText(text string) string { return strings.Clone(strings.ToValidUTF8(text, "")) }
 
 // missingKeysOf returns the keys in a *coord.MissingKeysError, and nil for other errors.
 func missingKeysOf(err error) []coord.RoundKey {
@@ -110,67 +148,4 @@ func missingKeysOf(err error) []coord.RoundKey {
 		return missing.Keys
 	}
 	return nil
-}
-
-// codeOf returns the code and text that describe an error of an operation.
-func codeOf(err error) (storagepb.Code, string) {
-	if err == nil {
-		return storagepb.Code_CODE_OK, ""
-	}
-	code := storagepb.Code_CODE_UNAVAILABLE
-	switch {
-	case errors.Is(err, coord.ErrDiskFull):
-		code = storagepb.Code_CODE_DISK_FULL
-	case preemptionOf(err) != nil:
-		code = storagepb.Code_CODE_OUTBID
-	case missingKeysOf(err) != nil:
-		code = storagepb.Code_CODE_MISSING_KEYS
-	case errors.Is(err, coord.ErrLargeForRound):
-		code = storagepb.Code_CODE_LARGE_FOR_ROUND
-	case epochOf(err) != 0:
-		code = storagepb.Code_CODE_STALE_RING
-	case errors.Is(err, coord.ErrReplicaRejected) && errors.Is(err, coord.ErrReplicaUnavailable):
-		code = storagepb.Code_CODE_NOT_READY
-	case errors.Is(err, coord.ErrReplicaRejected):
-		code = storagepb.Code_CODE_REJECTED
-	case errors.Is(err, coord.ErrCorrupt):
-		code = storagepb.Code_CODE_CORRUPT
-	case errors.Is(err, coord.ErrSnapshotLost):
-		code = storagepb.Code_CODE_SNAPSHOT_LOST
-	}
-	return code, strings.ToValidUTF8(convert.Shorten(err.Error(), maxErrorBytes), "")
-}
-
-// errorOf returns the error that a reply describes, nil for CODE_OK.
-func errorOf(r *storagepb.Reply) error {
-	var kinds []error
-	switch r.Code {
-	case storagepb.Code_CODE_OK:
-		return nil
-	case storagepb.Code_CODE_DISK_FULL:
-		kinds = []error{coord.ErrDiskFull}
-	case storagepb.Code_CODE_REJECTED:
-		kinds = []error{coord.ErrReplicaRejected}
-	case storagepb.Code_CODE_NOT_READY:
-		kinds = []error{coord.ErrReplicaRejected, coord.ErrReplicaUnavailable}
-	case storagepb.Code_CODE_OUTBID:
-		return &coord.PreemptedError{Above: r.Above, Busy: r.Busy, Overdue: r.Overdue, KeyIndex: int(r.KeyIndex)}
-	case storagepb.Code_CODE_MISSING_KEYS:
-		return &coord.MissingKeysError{Keys: readNames(r.Missing)}
-	case storagepb.Code_CODE_LARGE_FOR_ROUND:
-		kinds = []error{coord.ErrLargeForRound}
-	case storagepb.Code_CODE_STALE_RING:
-		kinds = []error{&coord.StaleRingError{Epoch: r.Epoch}}
-	case storagepb.Code_CODE_CORRUPT:
-		kinds = []error{coord.ErrReplicaUnavailable, coord.ErrCorrupt}
-	case storagepb.Code_CODE_SNAPSHOT_LOST:
-		kinds = []error{coord.ErrReplicaUnavailable, coord.ErrSnapshotLost}
-	default:
-		kinds = []error{coord.ErrReplicaUnavailable}
-	}
-	text := kinds[0].Error()
-	if r.Text != "" && utf8.ValidString(r.Text) {
-		text = strings.Clone(r.Text)
-	}
-	return &callError{text: text, kinds: kinds}
 }

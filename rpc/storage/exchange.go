@@ -38,8 +38,6 @@ type exchange struct {
 	server  *Server
 	stream  messageStream
 	replies replies
-	// knowsHoldsSent is set if the coordinator takes a flag instead of the version that it has sent.
-	knowsHoldsSent bool
 }
 
 // Exchange serves a stream of operations.
@@ -68,9 +66,7 @@ func (s *Server) exchange(coordinator messageStream) (err error) {
 	if err := coordinator.SendMsg(hello); err != nil {
 		return err
 	}
-	x := newExchange(s, coordinator)
-	x.knowsHoldsSent = first.Hello.KnowsHoldsSent
-	return x.run()
+	return newExchange(s, coordinator).run()
 }
 
 // respondToHello returns the first message to a coordinator, which identifies the node.
@@ -82,9 +78,9 @@ func (s *Server) respondToHello(
 	}
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	d, err := s.opts.Replica.Describe(ctx)
+	d, err := coord.Describe(ctx, s.opts.Replica)
 	if err != nil {
-		return nil, unaryStatus(err)
+		return nil, statusOf(err)
 	}
 	if w, ok := s.opts.Replica.(coord.LostCommitChecker); ok {
 		w.CheckLostCommits(hello.Uuid, hello.Synced)
@@ -238,7 +234,7 @@ func (t *task) Done(*coord.Call) {
 	if t.sendsValue() {
 		bytes += len(t.call.Held.Value)
 	}
-	t.holdsSent = x.knowsHoldsSent && holdsSent(&t.call)
+	t.holdsSent = holdsSent(&t.call)
 	t.call.Version = coord.Version{} // The written value is released now, because the reply may wait long to be sent.
 	t.round.Keys = nil
 	if !x.Finish(t, t.bytes, bytes, (*task).reject) {
@@ -259,10 +255,8 @@ func (x *exchange) send(tasks []*task) error {
 	m := &x.replies.message
 	x.server.addHeartbeat(m)
 	err := x.stream.SendMsg(m)
-	x.replies.rounds.clear()
-	for i, t := range tasks {
-		x.replies.versions[i].clear()
-		x.replies.replies[i].Scan = nil
+	x.replies.clear()
+	for _, t := range tasks {
 		x.server.release(t)
 	}
 	return err
@@ -290,6 +284,15 @@ func (r *replies) fill(tasks []*task) {
 	r.message.Replies = r.replies[:len(tasks)]
 }
 
+// clear drops the references to values.
+func (r *replies) clear() {
+	r.rounds.clear()
+	for i, reply := range r.message.Replies {
+		r.versions[i].clear()
+		reply.Scan = nil
+	}
+}
+
 // task is an operation in flight, and the coord.Caller of the operation's call.
 type task struct {
 	call     coord.Call
@@ -301,6 +304,7 @@ type task struct {
 	err      error
 
 	holdsSent bool                       // holdsSent is set if the reply need not repeat the version that was applied.
+	redirects bool                       // redirects is set if a large value must be read on the other stream.
 	summary   *storagepb.CatalogResponse // summary is set only if the operation asks for it.
 	scan      *storagepb.ScanReply       // scan is set only in a short scan.
 }
@@ -352,7 +356,9 @@ func (t *task) read(op *storagepb.Operation, shared *stream.Strings, now time.Ti
 	c.Priority = coord.Priority{Since: coord.Since(op.Claim), Exclusive: op.Exclusive}
 	if c.Kind == coord.CallHead || c.Kind == coord.CallRead {
 		c.Snapshot = coord.SnapshotID(op.Snapshot)
-		if !op.AcceptLarge {
+		c.MaxValue = int(op.MaxValue)
+		t.redirects = !op.AcceptLarge && (c.MaxValue == 0 || c.MaxValue > largeValue)
+		if t.redirects {
 			c.MaxValue = largeValue
 		}
 		return false, nil
@@ -392,16 +398,9 @@ func (t *task) sendsValue() bool {
 // reply encodes the result of the operation into m. version is reusable memory for the version in m.
 func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	*m = storagepb.Reply{Id: t.id, Scan: t.scan}
-	m.Code, m.Text = codeOf(t.err)
 	if t.err != nil {
-		m.Epoch = epochOf(t.err)
-		if preempted := preemptionOf(t.err); preempted != nil {
-			m.Above = preempted.Above
-			m.Busy = preempted.Busy
-			m.Overdue = preempted.Overdue
-			m.KeyIndex = uint32(preempted.KeyIndex)
-		}
-		m.Missing = namesMessage(missingKeysOf(t.err))
+		m.Failure = failureMessage(t.err)
+		setUntypedError(m, t.err)
 		return
 	}
 	m.CatalogSummary = t.summary
@@ -421,7 +420,10 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 		m.Held = version.set(&held.Head, held.Value)
 	case t.call.Kind != coord.CallRead:
 		m.Held = version.set(&held.Head, nil)
-	default:
+	case t.redirects:
 		m.Code = storagepb.Code_CODE_LARGE_VALUE
+	default:
+		m.Held = version.set(&held.Head, nil)
+		m.Omitted = true
 	}
 }

@@ -194,21 +194,19 @@ func TestReplyToAnApplyRepeatsTheVersionOnlyIfItMust(t *testing.T) {
 	stripped := sent
 	stripped.Stripped = true
 	for name, tc := range map[string]struct {
-		held           coord.Version
-		knowsHoldsSent bool
-		wantFlag       bool
+		held     coord.Version
+		wantFlag bool
 	}{
-		"the same version":               {held: sent, knowsHoldsSent: true, wantFlag: true},
-		"a higher version":               {held: version(3, nil), knowsHoldsSent: true},
-		"a copy without its value":       {held: stripped, knowsHoldsSent: true},
-		"a coordinator of release 0.4.0": {held: sent},
+		"the same version":         {held: sent, wantFlag: true},
+		"a higher version":         {held: version(3, nil)},
+		"a copy without its value": {held: stripped},
 	} {
 		conn := dial(t, startNode(t, describing{&steady{held: tc.held}}).address)
 		s, err := storagepb.NewStorageServiceClient(conn).Exchange(testContext(t))
 		must.Succeed(t, err)
 		b := new(batch)
 		b.add(1, applyCall("k", sent, nil), time.Minute, false)
-		hello := &storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{KnowsHoldsSent: tc.knowsHoldsSent}}
+		hello := &storagepb.ExchangeRequest{Hello: &storagepb.CoordinatorHello{KnowsHoldsSent: true}}
 
 		var m *storagepb.ExchangeResponse
 		for _, request := range []*storagepb.ExchangeRequest{hello, &b.message} {
@@ -225,6 +223,9 @@ func TestReplyToAnApplyRepeatsTheVersionOnlyIfItMust(t *testing.T) {
 // describing gives a replica the description that a greeting needs.
 type describing struct{ coord.Replica }
 
-func (describing) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{ID: "storage-1"}, nil
+func (r describing) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.DescribeRequest); ok {
+		return coord.NodeDescription{ID: "storage-1"}, nil
+	}
+	return r.Replica.Ask(ctx, h, req)
 }

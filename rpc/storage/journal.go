@@ -17,18 +17,19 @@ func convertTokens[To, From ~uint64](from []From) (to []To) {
 	return to
 }
 
-func journalMessage(entries []coord.JournalEntry) *storagepb.Journal {
+func journalMessage(_ coord.JournalRequest, entries []coord.JournalEntry) *storagepb.ScanResponse {
 	m := new(storagepb.Journal)
 	for _, e := range entries {
 		m.Tokens = append(m.Tokens, uint64(e.Token))
 		m.Checksums = append(m.Checksums, e.Checksum)
 		m.Ages = append(m.Ages, int64(e.Age))
 	}
-	return m
+	return &storagepb.ScanResponse{Journal: m}
 }
 
 // readJournal is the inverse of journalMessage.
-func readJournal(m *storagepb.Journal) (entries []coord.JournalEntry, err error) {
+func readJournal(_ coord.JournalRequest, resp *storagepb.ScanResponse) (entries []coord.JournalEntry, err error) {
+	m := resp.Journal
 	if len(m.Checksums) != len(m.Tokens) || len(m.Ages) != len(m.Tokens) {
 		return nil, errors.New("the columns of the journal differ in length")
 	}

@@ -69,10 +69,7 @@ func (c *Client) startLargeRound(call *coord.Call) {
 
 // largeRound makes a call on a stream of its own, and returns the call's error.
 func (c *Client) largeRound(call *coord.Call) error {
-	left := maxCallTime
-	if !call.Deadline.IsZero() {
-		left = min(left, time.Until(call.Deadline))
-	}
+	left := timeLeft(call)
 	ctx, cancel := context.WithTimeout(context.Background(), left)
 	defer cancel()
 
@@ -91,13 +88,13 @@ func (c *Client) largeRound(call *coord.Call) error {
 	for {
 		m, err := node.Recv()
 		if err != nil {
-			return unaryError(ctx, "recovery on "+c.opts.name(), err)
+			return failedCall(ctx, "recovery on "+c.opts.name(), readStatus(err))
 		}
 		c.clock.report(m, time.Now())
 		if len(m.Replies) != 1 {
 			return malformed("%s: %d replies to one operation", c.opts.name(), len(m.Replies))
 		}
-		if complete, err := c.large.readRoundPart(call, m.Replies[0], shared); complete || err != nil {
+		if complete, err := readRoundPart(call, m.Replies[0], shared); complete || err != nil {
 			return err
 		}
 	}
@@ -220,7 +217,7 @@ func (a *assembly) Done(*coord.Call) { close(a.done) }
 func (a *assembly) respond() error {
 	var r replies
 	t := &a.task
-	for rest := t.call.Reports; ; r.rounds.clear() {
+	for rest := t.call.Reports; ; r.clear() {
 		n := nextPart(rest, reportBytes)
 		t.call.Reports = rest[:n]
 		rest = rest[n:]

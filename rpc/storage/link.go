@@ -45,7 +45,6 @@ type link struct {
 	down atomic.Pointer[error] // down is why calls are rejected, or nil while calls are accepted.
 
 	local    atomic.Bool   // local is set if the latest stream is a pipe.
-	scans    atomic.Bool   // scans is set if the node of the latest stream serves short scans.
 	sessions atomic.Uint64 // sessions counts the streams that have connected.
 
 	mu       sync.Mutex

@@ -118,7 +118,6 @@ func (l *link) greet(s messageStream) (*storagepb.ExchangeResponse, error) {
 		return nil, fmt.Errorf("the data directory there is %s, want %s", hello.Uuid, l.opts.UUID)
 	}
 	l.clock.report(m, time.Now())
-	l.scans.Store(hello.ServesScans)
 	return m, nil
 }
 
@@ -298,12 +297,18 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 		caller.keep(r.Scan)
 	}
 
+	aliased, err := readReply(call, r, shared)
+	call.Finish(err)
+	return aliased
+}
+
+// readReply puts a reply into its call, and returns the call's error. The result aliased is that of link.finish.
+func readReply(call *coord.Call, r *storagepb.Reply, shared *stream.Strings) (aliased bool, err error) {
 	if hasRound(call) {
-		call.Finish(l.readRoundReply(call, r, shared))
-		return false
+		return false, readRoundReply(call, r, shared)
 	}
 
-	err := errorOf(r)
+	err = errorOf(r)
 	call.Held = coord.Version{}
 	if r.HoldsSent {
 		call.Held.Head = call.Version.Head
@@ -311,6 +316,7 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 	call.LowWaterMark = r.Floor
 	call.Promise = coord.PromiseState(min(r.Promise, uint32(coord.PromiseOverdue)))
 	call.Valued = r.Valued
+	call.Omitted = r.Omitted
 	call.Age = time.Duration(r.Age)
 	call.Undecided = r.Undecided
 	call.OldestPriority = coord.Priority{Since: coord.Since(r.Claim), Exclusive: r.Exclusive}
@@ -318,10 +324,9 @@ func (l *link) finish(call *coord.Call, r *storagepb.Reply, shared *stream.Strin
 		var fault error
 		aliased, fault = readVersion(&call.Held, r.Held, shared)
 		if fault != nil {
-			err = malformed("%s: response: %v", l.opts.name(), fault)
+			err = malformed("response: %v", fault)
 		}
 		r.Held.Value = nil
 	}
-	call.Finish(err)
-	return aliased
+	return aliased, err
 }

@@ -183,25 +183,22 @@ func lowWaterMarkMessage(m coord.LowWaterMark) *storagepb.LowWaterMark {
 	return &storagepb.LowWaterMark{Range: uint32(m.Range), Timestamp: m.Timestamp}
 }
 
+// readLowWaterMark decodes a mark, so that an invalid range stays invalid.
+func readLowWaterMark(m *storagepb.LowWaterMark) coord.LowWaterMark {
+	return coord.LowWaterMark{Range: uint16(min(m.Range, math.MaxUint16)), Timestamp: m.Timestamp}
+}
+
+// readLowWaterMarks decodes the marks of a node, which must be fit to raise those of another.
 func readLowWaterMarks(messages []*storagepb.LowWaterMark) ([]coord.LowWaterMark, error) {
-	const ranges = 1 << coord.RangeBits
-	if len(messages) > ranges {
-		return nil, corrupt("low-water marks of %d ranges, there are %d",
-			len(messages), ranges)
-	}
-	marks := make([]coord.LowWaterMark, len(messages))
-	for i, m := range messages {
-		if m.Range >= ranges || m.Timestamp <= 0 {
-			return nil, corrupt("low-water mark %d of range %d, want one above 0 of a range below %d",
-				m.Timestamp, m.Range, ranges)
-		}
-		marks[i] = coord.LowWaterMark{Range: uint16(m.Range), Timestamp: m.Timestamp}
+	marks := convert.Each(messages, readLowWaterMark)
+	if err := (coord.LowWaterMarksRequest{Raise: marks}).Check(); err != nil {
+		return nil, corrupt("%v", err)
 	}
 	return marks, nil
 }
 
 // checksumsMessage encodes checksums. Each keyspace is named once, and then referred to by index.
-func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsResponse {
+func checksumsMessage(req coord.ChecksumRequest, checksums []coord.SpanChecksums) *storagepb.ChecksumsResponse {
 	resp := &storagepb.ChecksumsResponse{Checksums: make([]*storagepb.SpanChecksums, len(checksums))}
 	index := make(map[string]uint32)
 	for i, span := range checksums {
@@ -218,24 +215,19 @@ func checksumsMessage(checksums []coord.SpanChecksums) *storagepb.ChecksumsRespo
 			m.Keyspace[j] = at
 			m.Keys[j] = s.Keys
 			m.Checksum[j] = s.Checksum
+			if req.Sizes {
+				m.Bytes = append(m.Bytes, s.Bytes)
+				m.DiskBytes = append(m.DiskBytes, s.DiskBytes)
+			}
 		}
 		resp.Checksums[i] = m
 	}
 	return resp
 }
 
-// addSizes completes a result of checksumsMessage for a request that asks for sizes.
-func addSizes(resp *storagepb.ChecksumsResponse, sizes []coord.SpanChecksums) {
-	for i, m := range resp.Checksums {
-		for _, s := range sizes[i] {
-			m.Bytes = append(m.Bytes, s.Bytes)
-			m.DiskBytes = append(m.DiskBytes, s.DiskBytes)
-		}
-	}
-}
-
-// readChecksums decodes the response to a checksum request. spans is how many token ranges were requested.
-func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanChecksums, error) {
+// readChecksums decodes the response to a checksum request.
+func readChecksums(req coord.ChecksumRequest, resp *storagepb.ChecksumsResponse) ([]coord.SpanChecksums, error) {
+	spans := len(req.Spans)
 	if n := len(resp.Checksums); n > spans || n < min(spans, 1) {
 		return nil, corrupt("checksums of %d spans, want 1 to %d", n, spans)
 	}
@@ -259,4 +251,12 @@ func readChecksums(resp *storagepb.ChecksumsResponse, spans int) ([]coord.SpanCh
 		}
 	}
 	return checksums, nil
+}
+
+func markMessage(m coord.NodeMark) *storagepb.NodeMark {
+	return &storagepb.NodeMark{Snapshot: uint64(m.Snapshot), At: momentMessage(m.At)}
+}
+
+func readMark(m *storagepb.NodeMark) coord.NodeMark {
+	return coord.NodeMark{Snapshot: coord.SnapshotID(m.GetSnapshot()), At: readMoment(m.GetAt())}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -18,7 +19,7 @@ func FuzzReadChecksums(f *testing.F) {
 		{},
 		{{Keyspace: "a", Keys: 5, Checksum: 6}},
 	}
-	raw, err := checksumsMessage(checksums).MarshalVT()
+	raw, err := checksumsMessage(coord.ChecksumRequest{}, checksums).MarshalVT()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -30,14 +31,15 @@ func FuzzReadChecksums(f *testing.F) {
 		if spans < 0 || spans > coord.MaxChecksumSpans || resp.UnmarshalVTUnsafe(raw) != nil {
 			return
 		}
-		got, err := readChecksums(resp, spans)
+		req := coord.ChecksumRequest{Spans: make([]ring.Span, min(max(spans, 0), coord.MaxChecksumSpans))}
+		got, err := readChecksums(req, resp)
 		if err != nil {
 			return
 		}
 		if len(got) > spans || len(got) < min(spans, 1) {
 			t.Fatalf("read %d spans, want 1 to %d", len(got), spans)
 		}
-		again, err := readChecksums(checksumsMessage(got), spans)
+		again, err := readChecksums(req, checksumsMessage(req, got))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -20,11 +20,17 @@ func (r buggyReplica) Do(c *coord.Call) {
 	r.memoryReplica.Do(c)
 }
 
-func (buggyReplica) Sizes(context.Context, []string) ([]coord.Usage, error) { panic("a bug") }
+func (r buggyReplica) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.SizesRequest); ok {
+		panic("a bug")
+	}
+	return r.memoryReplica.Ask(ctx, h, req)
+}
 
 func TestNodeSurvivesAPanicOfItsReplica(t *testing.T) {
 	client := startNode(t, buggyReplica{newMemoryReplica()}).connect(Options{})
-	if _, err := client.Sizes(testContext(t), []string{"shop"}); err == nil {
+	measure := coord.SizesRequest{Keyspaces: []string{"shop"}}
+	if _, err := coord.Ask(testContext(t), client, coord.Header{}, measure); err == nil {
 		t.Error("the query that panics has succeeded")
 	}
 

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/mem"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/internal/codec"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
@@ -81,6 +82,6 @@ func (s *Server) hasSent(ctx context.Context, greeting *storagepb.ExchangeRespon
 	if greeting.Incarnation != s.opts.Replica.Heartbeat().Incarnation {
 		return false
 	}
-	who, err := s.opts.Replica.Describe(ctx)
+	who, err := coord.Describe(ctx, s.opts.Replica)
 	return err == nil && who.UUID == greeting.Hello.Uuid
 }

@@ -24,11 +24,6 @@ type poller struct {
 	current *pollStream // current is nil before the first poll.
 }
 
-// poll is like a unary call of Changes, and fails with a gRPC status.
-func (p *poller) poll(ctx context.Context, req *storagepb.ChangesRequest) (*storagepb.ChangesResponse, error) {
-	return p.stream().poll(ctx, req)
-}
-
 // stream returns a stream that has not ended yet.
 func (p *poller) stream() *pollStream {
 	p.mu.Lock()
@@ -62,19 +57,21 @@ type openPoll struct {
 	result  chan *storagepb.PollResult // result has capacity 1, so a slow caller does not delay the stream.
 }
 
-func (s *pollStream) poll(ctx context.Context, req *storagepb.ChangesRequest) (*storagepb.ChangesResponse, error) {
+// poll is like a unary call of Changes.
+func (s *pollStream) poll(ctx context.Context, req *storagepb.ChangesRequest) result {
 	p := s.add(req)
 	select {
-	case result := <-p.result:
-		if result.Response == nil {
-			return nil, status.Error(cmp.Or(codes.Code(result.Code), codes.Unknown), result.Error)
+	case m := <-p.result:
+		r := result{failure: m.Failure, response: m.Response}
+		if m.Response == nil {
+			r.status = status.Error(cmp.Or(codes.Code(m.Code), codes.Unknown), m.Error)
 		}
-		return result.Response, nil
+		return r
 	case <-s.life.Done():
-		return nil, context.Cause(s.life)
+		return result{status: context.Cause(s.life)}
 	case <-ctx.Done():
 		s.cancel(p)
-		return nil, status.FromContextError(ctx.Err()).Err()
+		return result{status: status.FromContextError(ctx.Err()).Err()}
 	}
 }
 

@@ -98,7 +98,7 @@ func (p *pollServer) start(ctx context.Context, batch *storagepb.PollsRequest) e
 		}
 		if len(p.open) == maxPolls {
 			full := status.Errorf(codes.ResourceExhausted, "%d requests for changes are waiting", maxPolls)
-			if err := p.send(pollFailure(poll.Id, full)); err != nil {
+			if err := p.send(pollResult(poll.Id, full)); err != nil {
 				return err
 			}
 			continue
@@ -118,16 +118,17 @@ func (p *pollServer) servePoll(ctx context.Context, poll *storagepb.Poll, ended 
 		case <-ended:
 		}
 	}
-	defer panics.Handle(func(fault error) { finish(pollFailure(poll.Id, p.service.server.internalError(fault))) })
+	defer panics.Handle(func(fault error) { finish(pollResult(poll.Id, p.service.server.internalError(fault))) })
 
-	page, err := p.service.readChanges(ctx, poll.Request)
-	if err != nil {
-		finish(pollFailure(poll.Id, err))
-		return
+	r := serve(ctx, p.service.server.opts.Replica, readHeader(poll.Request), readChangesRequest(poll.Request))
+	m := pollResult(poll.Id, r.status)
+	m.Failure = r.failure
+	if r.status == nil {
+		m.Response = r.response.(*storagepb.ChangesResponse)
+		shortenChanges(m.Response, int(min(pollBatchBytes, maxUnsentBytes-p.unsent.Load())))
+		p.unsent.Add(int64(m.Response.SizeVT()))
 	}
-	shortenChanges(page, int(min(pollBatchBytes, maxUnsentBytes-p.unsent.Load())))
-	p.unsent.Add(int64(page.SizeVT()))
-	finish(&storagepb.PollResult{Id: poll.Id, Response: page})
+	finish(m)
 }
 
 // send sends a result, in one message with others that are ready.
@@ -153,7 +154,8 @@ func (p *pollServer) send(result *storagepb.PollResult) error {
 	return p.stream.Send(batch)
 }
 
-func pollFailure(id uint64, err error) *storagepb.PollResult {
+// pollResult returns a result with a gRPC status, which may be nil.
+func pollResult(id uint64, err error) *storagepb.PollResult {
 	s := status.Convert(err)
 	return &storagepb.PollResult{Id: id, Code: uint32(s.Code()), Error: s.Message()}
 }

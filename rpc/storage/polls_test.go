@@ -21,18 +21,22 @@ type polledReplica struct {
 	arrived, left sync.WaitGroup
 }
 
-func (r *polledReplica) Changes(ctx context.Context, req coord.ChangesRequest) (page coord.ChangesPage, err error) {
-	if req.Keyspace != "busy" {
-		r.arrived.Done()
-		defer r.left.Done()
-		<-ctx.Done()
-		return page, coord.ErrReplicaUnavailable
+func (r *polledReplica) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ChangesRequest); ok {
+		if req.Keyspace != "busy" {
+			r.arrived.Done()
+			defer r.left.Done()
+			<-ctx.Done()
+			return nil, coord.ErrReplicaUnavailable
+		}
+		var page coord.ChangesPage
+		for range req.Limit {
+			page.Next++
+			page.Changes = append(page.Changes, coord.KeyChange{Key: strings.Repeat("k", 1024), At: page.Next})
+		}
+		return page, nil
 	}
-	for range req.Limit {
-		page.Next++
-		page.Changes = append(page.Changes, coord.KeyChange{Key: strings.Repeat("k", 1024), At: page.Next})
-	}
-	return page, nil
+	return r.Replica.Ask(ctx, h, req)
 }
 
 // traffic counts a client's gRPC calls, and the bytes that they send.
@@ -66,7 +70,7 @@ func TestPollsOfAllTenantsShareAStream(t *testing.T) {
 	var callers sync.WaitGroup
 	for i := range tenants {
 		callers.Go(func() {
-			if _, err := client.Changes(ctx, pollOf(fmt.Sprint(i))); ctx.Err() == nil {
+			if _, err := coord.Ask(ctx, client, coord.Header{}, pollOf(fmt.Sprint(i))); ctx.Err() == nil {
 				t.Errorf("poll %d has ended early: %v", i, err)
 			}
 		})
@@ -74,7 +78,7 @@ func TestPollsOfAllTenantsShareAStream(t *testing.T) {
 	replica.arrived.Wait()
 
 	for range 10 {
-		page, err := client.Changes(ctx, pollOf("busy"))
+		page, err := coord.Ask(ctx, client, coord.Header{}, pollOf("busy"))
 		count := len(page.Changes)
 		if err != nil || count > pollBatchBytes/1024 || !page.More || page.Next != uint64(count) {
 			t.Errorf("the busy tenant gets %d changes up to position %d, error %v", count, page.Next, err)
@@ -97,7 +101,8 @@ func TestPollsContinueAfterARestart(t *testing.T) {
 	ctx := testContext(t)
 	var caller sync.WaitGroup
 	caller.Go(func() {
-		if _, err := client.Changes(ctx, pollOf("quiet")); !errors.Is(err, coord.ErrReplicaUnavailable) {
+		_, err := coord.Ask(ctx, client, coord.Header{}, pollOf("quiet"))
+		if !errors.Is(err, coord.ErrReplicaUnavailable) {
 			t.Errorf("the waiting poll ends with error %v", err)
 		}
 	})
@@ -108,9 +113,9 @@ func TestPollsContinueAfterARestart(t *testing.T) {
 
 	// The node may have ended the waiting poll before the client saw the connection break.
 	// The next poll then still takes that connection, and fails with it.
-	_, err := client.Changes(ctx, pollOf("busy"))
+	_, err := coord.Ask(ctx, client, coord.Header{}, pollOf("busy"))
 	for errors.Is(err, coord.ErrReplicaUnavailable) && ctx.Err() == nil {
-		_, err = client.Changes(ctx, pollOf("busy"))
+		_, err = coord.Ask(ctx, client, coord.Header{}, pollOf("busy"))
 	}
 	if err != nil {
 		t.Error(err)

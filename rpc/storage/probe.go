@@ -23,7 +23,7 @@ func TryConnection(ctx context.Context, opts Options) (term auth.Term, err error
 	var node peer.Peer
 	_, err = storagepb.NewStorageServiceClient(conn).Describe(ctx, new(storagepb.DescribeRequest), grpc.Peer(&node))
 	if err != nil {
-		return term, unaryError(ctx, "connect to "+opts.name(), err)
+		return term, failedCall(ctx, "connect to "+opts.name(), readStatus(err))
 	}
 	secured, _ := node.AuthInfo.(credentials.TLSInfo)
 	for _, c := range secured.State.PeerCertificates {

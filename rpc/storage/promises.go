@@ -1,9 +1,7 @@
 package storage
 
 import (
-	"context"
 	"strings"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -15,19 +13,11 @@ import (
 // the next ones as missing.
 const maxNamesBytes = 2 << 20
 
-// OpenPromises implements coord.PromiseLister.
-func (c *Client) OpenPromises(ctx context.Context, req coord.PromisesRequest) (coord.OpenPromises, error) {
-	resp, err := unary(ctx, c, "promises of", c.waits(), c.stub.OpenPromises, &storagepb.OpenPromisesRequest{
-		Epoch: req.Epoch, Generation: req.Generation, RefuseFor: int64(req.RefuseFor),
-	})
-	if err != nil {
-		return coord.OpenPromises{}, err
-	}
-
+func readPromises(_ coord.PromisesRequest, resp *storagepb.OpenPromisesResponse) (coord.OpenPromises, error) {
 	open := coord.OpenPromises{Count: int(resp.Count)}
 	for _, m := range resp.Overdue {
 		if len(m.Keys) == 0 {
-			return coord.OpenPromises{}, malformed("promises of %s: a promise has no keys", c.opts.name())
+			return coord.OpenPromises{}, corrupt("a promise has no keys")
 		}
 		promise := coord.PromisedKeys{Keyspace: strings.Clone(m.Keyspace), Keys: readNames(m.Keys)}
 		open.Overdue = append(open.Overdue, promise)
@@ -35,25 +25,12 @@ func (c *Client) OpenPromises(ctx context.Context, req coord.PromisesRequest) (c
 	return open, nil
 }
 
-// OpenPromises lists the replica's multi-key promises.
-func (s *service) OpenPromises(
-	ctx context.Context, req *storagepb.OpenPromisesRequest,
-) (*storagepb.OpenPromisesResponse, error) {
-	open, err := s.replica.OpenPromises(ctx, coord.PromisesRequest{
-		Epoch: req.Epoch, Generation: req.Generation, RefuseFor: time.Duration(req.RefuseFor),
-	})
-	if epoch := epochOf(err); epoch != 0 {
-		return &storagepb.OpenPromisesResponse{StaleEpoch: epoch}, nil
-	}
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-
+func promisesMessage(_ coord.PromisesRequest, open coord.OpenPromises) *storagepb.OpenPromisesResponse {
 	resp := &storagepb.OpenPromisesResponse{Count: uint32(open.Count)}
 	for _, p := range open.Overdue {
 		resp.Overdue = append(resp.Overdue, &storagepb.PromisedKeys{Keyspace: p.Keyspace, Keys: namesMessage(p.Keys)})
 	}
-	return resp, nil
+	return resp
 }
 
 // namesMessage encodes the first keys, up to about maxNamesBytes, without versions.

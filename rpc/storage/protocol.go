@@ -4,8 +4,9 @@
 // Operations on single keys travel in batches over a long-lived gRPC stream (link.go and exchange.go), or over a pipe
 // within one process (pipe.go). So do multi-key rounds (round.go), the polls of the catalog (summary.go), and the
 // short scans of clients (short_scan.go). A recovery that is too large for that gets a stream of its own
-// (large_round.go). The long polls of watches share another stream (polls.go). All other calls are unary. Each has the
-// name of its RPC, except that the calls for pages of keys share one RPC (scan.go).
+// (large_round.go). The long polls of watches share another stream (polls.go). All other calls are unary.
+//
+// The table in requests.go gives each coord.NodeRequest its messages and its route, and error.go encodes the errors.
 // storagepb/storage.proto describes the protocol.
 package storage
 

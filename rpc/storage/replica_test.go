@@ -3,7 +3,6 @@ package storage
 import (
 	"bytes"
 	"context"
-	"errors"
 	"net"
 	"slices"
 	"sync"
@@ -17,16 +16,11 @@ import (
 	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/ops/test/support/fakenode"
 	"github.com/pairdb/coordinator/ops/test/support/must"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // memoryReplica is a replica in memory whose responses a test can hold back.
 type memoryReplica struct {
 	fakenode.Empty
-	coord.Snapshotter
-	coord.Eraser
-	coord.Forgetter
-	coord.Pruner
 	id, uuid string
 
 	mu          sync.Mutex
@@ -162,37 +156,19 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 
 func (r *memoryReplica) Unavailable() error { return nil }
 
-func (r *memoryReplica) Describe(context.Context) (coord.NodeDescription, error) {
+func (r *memoryReplica) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.fail != nil {
-		return coord.NodeDescription{}, r.fail
+	switch req := req.(type) {
+	case coord.DescribeRequest:
+		return coord.NodeDescription{ID: r.id, UUID: r.uuid, Keys: int64(len(r.held)), DiskUsedFraction: 0.5}, r.fail
+	case coord.ScanRequest:
+		return r.scan(req), nil
 	}
-	return coord.NodeDescription{ID: r.id, UUID: r.uuid, Keys: int64(len(r.held)), DiskUsedFraction: 0.5}, nil
+	return r.Empty.Ask(ctx, h, req)
 }
 
-// Changes implements coord.Replica. The conformance suite tests change logs with a real node.
-func (r *memoryReplica) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
-	return coord.ChangesPage{}, errors.ErrUnsupported
-}
-
-func (r *memoryReplica) Sizes(_ context.Context, keyspaces []string) ([]coord.Usage, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	sizes := make([]coord.Usage, len(keyspaces))
-	for at, v := range r.held {
-		if i := slices.Index(keyspaces, at.Keyspace); i >= 0 && v.Exists() && !v.Tombstone {
-			sizes[i].Live += int64(len(at.Key) + len(v.Value))
-		}
-	}
-	return sizes, nil
-}
-
-func (*memoryReplica) Strip(context.Context, int64) (bool, error) { return false, nil }
-
-func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (r *memoryReplica) scan(req coord.ScanRequest) coord.ScanPage {
 	var page coord.ScanPage
 	for at, v := range r.held {
 		if (req.Keyspace == "" || at.Keyspace == req.Keyspace) && req.Span.Contains(at.Token) &&
@@ -205,66 +181,13 @@ func (r *memoryReplica) Scan(_ context.Context, req coord.ScanRequest) (coord.Sc
 		page.Items = page.Items[:req.Limit]
 		page.Next = &page.Items[req.Limit-1].Position
 	}
-	return page, nil
+	return page
 }
 
 func (r *memoryReplica) Heartbeat() coord.Heartbeat {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return coord.Heartbeat{Incarnation: r.incarnation, Clock: r.clock, Wall: r.wall, At: time.Now()}
-}
-
-func (*memoryReplica) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
-	return coord.CatalogResponse{}, nil
-}
-
-func (r *memoryReplica) Floors(
-	_ context.Context, epoch, _ uint64, raise []coord.LowWaterMark,
-) ([]coord.LowWaterMark, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if epoch < r.epoch {
-		return nil, &coord.StaleRingError{Epoch: r.epoch}
-	}
-	r.epoch = epoch
-	r.marks = append(r.marks, raise...)
-	return slices.Clone(r.marks), nil
-}
-
-func (r *memoryReplica) Advance(_ context.Context, known, least uint64) (uint64, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if err := coord.CheckGeneration(r.generation, known); err != nil {
-		return 0, err
-	}
-	r.generation = max(r.generation+1, least)
-	return r.generation, nil
-}
-
-func (r *memoryReplica) Clear(_ context.Context, below uint64, uuid string) (bool, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.generation >= below {
-		return false, nil
-	}
-	r.uuid = uuid
-	return true, nil
-}
-
-func (r *memoryReplica) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	checksums := make([]coord.SpanChecksums, len(req.Spans))
-	for i, span := range req.Spans {
-		for at, v := range r.held {
-			if span.Contains(at.Token) {
-				checksums[i] = append(checksums[i], coord.KeyspaceChecksum{
-					Keyspace: at.Keyspace, Keys: 1, Checksum: coord.VersionChecksum(at.Key, &v.Head),
-				})
-			}
-		}
-	}
-	return checksums, nil
 }
 
 func (r *memoryReplica) Close() error { return nil }
@@ -363,5 +286,3 @@ func (e ended) wait(t testing.TB) *coord.Call {
 		return nil
 	}
 }
-
-func (*memoryReplica) Discard(context.Context, uint64, []ring.Span) error { return nil }

@@ -32,7 +32,7 @@ func (c *Client) RollCall(ctx context.Context, id string, expected *Coordinators
 	}
 	resp, err := c.stub.RollCall(c.namingDisk(ctx), req, c.waits())
 	if err != nil {
-		return Attendance{}, unaryError(ctx, "roll call at "+c.opts.name(), err)
+		return Attendance{}, failedCall(ctx, "roll call at "+c.opts.name(), readStatus(err))
 	}
 	return Attendance{
 		Present: readCoordinators(resp.Present), Complete: resp.Complete,

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -143,7 +144,7 @@ func (t *task) readKeys(keys []*storagepb.RoundKey, shared *stream.Strings) (ali
 // roundReplyBytes returns the size of the reports or missing keys in the reply to a finished operation.
 func (t *task) roundReplyBytes() (bytes int) {
 	if t.err != nil {
-		return min(keysBytes(missingKeysOf(t.err)), maxNamesBytes)
+		return 2 * min(keysBytes(missingKeysOf(t.err)), maxNamesBytes) // setUntypedError repeats them.
 	}
 	for i := range t.call.Reports {
 		bytes += reportBytes(&t.call.Reports[i])
@@ -152,27 +153,28 @@ func (t *task) roundReplyBytes() (bytes int) {
 }
 
 // readRoundReply decodes the only reply to the prepare or accept of a round, and returns the call's error.
-func (l *link) readRoundReply(call *coord.Call, r *storagepb.Reply, shared *stream.Strings) error {
+func readRoundReply(call *coord.Call, r *storagepb.Reply, shared *stream.Strings) error {
 	call.Reports = nil
-	complete, err := l.readRoundPart(call, r, shared)
+	complete, err := readRoundPart(call, r, shared)
 	if err == nil && !complete {
-		return malformed("%s: %d reports for %d keys", l.opts.name(), len(call.Reports), len(call.Round.Keys))
+		return malformed("%d reports for %d keys", len(call.Reports), len(call.Round.Keys))
 	}
 	return err
 }
 
 // readRoundPart adds the reports of a reply to a call, and reports whether the call has its whole response then.
 // The call shares no memory with the reply.
-func (l *link) readRoundPart(call *coord.Call, r *storagepb.Reply, shared *stream.Strings) (complete bool, _ error) {
+func readRoundPart(call *coord.Call, r *storagepb.Reply, shared *stream.Strings) (complete bool, _ error) {
 	keys := len(call.Round.Keys)
-	if r.KeyIndex > 0 && int64(r.KeyIndex) >= int64(keys) {
-		return false, malformed("%s: key %d of %d was rejected", l.opts.name(), r.KeyIndex, keys)
+	err := errorOf(r)
+	if preempted, ok := errors.AsType[*coord.PreemptedError](err); ok && uint(preempted.KeyIndex) >= uint(keys) {
+		return false, malformed("key %d of %d was rejected", preempted.KeyIndex, keys)
 	}
-	if err := errorOf(r); err != nil || call.Kind != coord.CallPrepareKeys {
+	if err != nil || call.Kind != coord.CallPrepareKeys {
 		return true, err
 	}
 	if len(r.Reports) == 0 || len(call.Reports)+len(r.Reports) > keys {
-		return false, malformed("%s: %d further reports for %d keys", l.opts.name(), len(r.Reports), keys)
+		return false, malformed("%d further reports for %d keys", len(r.Reports), keys)
 	}
 
 	call.Reports = slices.Grow(call.Reports, keys-len(call.Reports))
@@ -181,7 +183,7 @@ func (l *link) readRoundPart(call *coord.Call, r *storagepb.Reply, shared *strea
 		if m.Held != nil {
 			aliased, err := readVersion(&report.Held, m.Held, shared)
 			if err != nil {
-				return false, malformed("%s: response: %v", l.opts.name(), err)
+				return false, malformed("response: %v", err)
 			}
 			if aliased {
 				report.Held.Value = bytes.Clone(report.Held.Value)

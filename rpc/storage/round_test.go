@@ -66,7 +66,7 @@ func TestPartOfALargeRoundHasNoEffect(t *testing.T) {
 	if m, err := node.Recv(); err == nil {
 		t.Errorf("got the response %v", m)
 	}
-	if open := must.Value(s.OpenPromises(t.Context(), coord.PromisesRequest{}))(t); open.Count != 0 {
+	if open := must.Value(coord.Ask(t.Context(), s, coord.Header{}, coord.PromisesRequest{}))(t); open.Count != 0 {
 		t.Errorf("the node has %d promises", open.Count)
 	}
 	if bytes := s.node.server.assembling.Load(); bytes != 0 {

@@ -25,7 +25,6 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/coord/workers"
 	"github.com/pairdb/coordinator/rpc/entry/admission"
-	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/grpcconn"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 	"github.com/pairdb/coordinator/rpc/internal/stream"
@@ -136,7 +135,8 @@ func NewServer(opts ServerOptions) (*Server, error) {
 		settings = append(settings, grpc.StatsHandler(opts.Tracing.Handler()))
 	}
 	s.grpc = grpc.NewServer(settings...)
-	storagepb.RegisterStorageServiceServer(s.grpc, &service{s, opts.Replica})
+	handlers := &service{server: s}
+	s.grpc.RegisterService(handlers.describe(), handlers)
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)
 	reflection.Register(s.grpc)
 	s.health.SetServingStatus(storagepb.StorageService_ServiceDesc.ServiceName,
@@ -220,9 +220,9 @@ func (s *Server) checkDisk(ctx context.Context) error {
 	if len(want) == 0 {
 		return nil
 	}
-	who, err := s.opts.Replica.Describe(ctx)
+	who, err := coord.Describe(ctx, s.opts.Replica)
 	if err != nil {
-		return unaryStatus(err)
+		return statusOf(err)
 	}
 	if who.UUID != want[0] {
 		return status.Errorf(codes.Unavailable, "the data directory there is %s, want %.64s", who.UUID, want[0])
@@ -230,161 +230,8 @@ func (s *Server) checkDisk(ctx context.Context) error {
 	return nil
 }
 
-// service contains the gRPC handlers.
+// service has the gRPC handlers of the streams and of the roll call. The others come from the table (see describe).
 type service struct {
-	server  *Server
-	replica coord.Replica
-}
-
-var _ storagepb.StorageServiceServer = (*service)(nil)
-
-// Describe returns the node's identity and disk usage.
-func (s *service) Describe(ctx context.Context, _ *storagepb.DescribeRequest) (*storagepb.DescribeResponse, error) {
-	d, err := s.replica.Describe(ctx)
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	return &storagepb.DescribeResponse{
-		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
-		DiskUsed: d.Space.Used, DiskFree: d.Space.Free, DiskReserve: d.Space.Reserve,
-		InternalKeys: d.InternalKeys, Zone: s.server.opts.Zone,
-		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
-		Damaged: convert.Each(d.Damaged, spanMessage), Stalled: int64(d.Stalled),
-		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version, ErasedBefore: d.ErasedBefore,
-		OldestClusterVersion: uint32(d.Supports.Oldest), NewestClusterVersion: uint32(d.Supports.Newest),
-	}, nil
-}
-
-// Sizes returns how many bytes the replica stores in keyspaces.
-func (s *service) Sizes(ctx context.Context, req *storagepb.SizesRequest) (*storagepb.SizesResponse, error) {
-	if len(req.Keyspaces) > coord.MaxSizes {
-		return nil, status.Errorf(codes.InvalidArgument, "%d keyspaces are named, want at most %d",
-			len(req.Keyspaces), coord.MaxSizes)
-	}
-	sizes, err := s.replica.Sizes(ctx, req.Keyspaces)
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	resp := new(storagepb.SizesResponse)
-	for _, u := range sizes {
-		resp.Bytes = append(resp.Bytes, u.Live)
-		resp.Overheads = append(resp.Overheads, &storagepb.Overhead{
-			LeasesAndReceipts: u.LeasesAndReceipts, Tombstones: u.Tombstones, Transient: u.Transient,
-			Leases: u.Leases, EndedLeases: u.EndedLeases, Stamped: u.Stamped,
-		})
-	}
-	return resp, nil
-}
-
-// Strip drops the bytes of expired values.
-func (s *service) Strip(ctx context.Context, req *storagepb.StripRequest) (*storagepb.StripResponse, error) {
-	more, err := s.replica.Strip(ctx, req.Before)
-	return &storagepb.StripResponse{More: more}, unaryStatus(err)
-}
-
-// Floors raises the timestamps that new versions in the given token ranges must exceed, and returns these timestamps
-// for all ranges of the replica.
-func (s *service) Floors(ctx context.Context, req *storagepb.FloorsRequest) (*storagepb.FloorsResponse, error) {
-	raise, err := readLowWaterMarks(req.Raise)
-	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
-	}
-	marks, err := s.replica.Floors(ctx, req.Epoch, req.Generation, raise)
-	if epoch := epochOf(err); epoch != 0 {
-		return &storagepb.FloorsResponse{StaleEpoch: epoch}, nil
-	}
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	return &storagepb.FloorsResponse{LowWaterMarks: convert.Each(marks, lowWaterMarkMessage)}, nil
-}
-
-// Advance raises the counter on the disk by which an outdated copy of the disk is recognized.
-func (s *service) Advance(ctx context.Context, req *storagepb.AdvanceRequest) (*storagepb.AdvanceResponse, error) {
-	generation, err := s.replica.Advance(ctx, req.Known, req.Least)
-	return &storagepb.AdvanceResponse{Generation: generation}, unaryStatus(err)
-}
-
-// Clear deletes everything on the disk if the disk's counter (see Advance) shows that the disk is an outdated copy.
-func (s *service) Clear(ctx context.Context, req *storagepb.ClearRequest) (*storagepb.ClearResponse, error) {
-	if req.Uuid == "" || len(req.Uuid) > coord.MaxIDBytes {
-		return nil, status.Errorf(codes.InvalidArgument, "the uuid has %d bytes, want 1 to %d",
-			len(req.Uuid), coord.MaxIDBytes)
-	}
-	cleared, err := s.replica.Clear(ctx, req.Below, req.Uuid)
-	return &storagepb.ClearResponse{Cleared: cleared}, unaryStatus(err)
-}
-
-// Discard deletes the keys of token ranges that are damaged on disk, so that the keys can be written again.
-func (s *service) Discard(ctx context.Context, req *storagepb.DiscardRequest) (*storagepb.DiscardResponse, error) {
-	if len(req.Spans) > coord.MaxDamagedSpans {
-		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
-			len(req.Spans), coord.MaxDamagedSpans)
-	}
-	err := s.replica.Discard(ctx, req.Epoch, convert.Each(req.Spans, readSpan))
-	return new(storagepb.DiscardResponse), unaryStatus(err)
-}
-
-// Changes returns which keys have changed, or waits for the next change.
-func (s *service) Changes(ctx context.Context, req *storagepb.ChangesRequest) (*storagepb.ChangesResponse, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	// A shutdown ends this long poll, instead of waiting for a key to change.
-	stop := context.AfterFunc(s.server.life, cancel)
-	defer stop()
-	return s.readChanges(ctx, req)
-}
-
-func (s *service) readChanges(ctx context.Context, req *storagepb.ChangesRequest) (*storagepb.ChangesResponse, error) {
-	if req.Limit < 1 || req.Limit > coord.MaxScanPage {
-		return nil, status.Errorf(codes.InvalidArgument, "limit is %d, want 1 to %d", req.Limit, coord.MaxScanPage)
-	}
-	page, err := s.replica.Changes(ctx, coord.ChangesRequest{
-		Keyspace: req.Keyspace, After: req.After, Limit: int(req.Limit), Filter: req.Prefixes,
-		Wait: time.Duration(req.WaitMs) * time.Millisecond, Generation: req.Generation, Now: req.Now,
-	})
-	switch {
-	case errors.Is(err, coord.ErrChangesForgotten):
-		return &storagepb.ChangesResponse{Forgotten: true}, nil
-	case err != nil && s.server.isStopping():
-		return nil, errStopping
-	case err != nil:
-		return nil, unaryStatus(err)
-	}
-	resp := &storagepb.ChangesResponse{
-		Next: page.Next, More: page.More, Epoch: page.Epoch, Changes: make([]*storagepb.KeyChange, len(page.Changes)),
-	}
-	for i, c := range page.Changes {
-		resp.Changes[i] = &storagepb.KeyChange{
-			Key: c.Key, Timestamp: c.Version.Timestamp, WriterId: c.Version.Writer.ID,
-			WriterIncarnation: c.Version.Writer.Incarnation, At: c.At,
-		}
-	}
-	return resp, nil
-}
-
-// Checksums returns a checksum of each requested token range.
-func (s *service) Checksums(
-	ctx context.Context, req *storagepb.ChecksumsRequest,
-) (*storagepb.ChecksumsResponse, error) {
-	if len(req.Spans) > coord.MaxChecksumSpans {
-		return nil, status.Errorf(codes.InvalidArgument, "%d spans, want at most %d",
-			len(req.Spans), coord.MaxChecksumSpans)
-	}
-	checksums, err := s.replica.Checksums(ctx, coord.ChecksumRequest{
-		Epoch: req.Epoch, Spans: convert.Each(req.Spans, readSpan), Keyspace: req.Keyspace, Sizes: req.Sizes,
-	})
-	if epoch := epochOf(err); epoch != 0 {
-		return &storagepb.ChecksumsResponse{StaleEpoch: epoch}, nil
-	}
-	if err != nil {
-		return nil, unaryStatus(err)
-	}
-	resp := checksumsMessage(checksums)
-	if req.Sizes {
-		addSizes(resp, checksums)
-		return resp, nil
-	}
-	s.server.compared.Add(int64(req.SizeVT() + resp.SizeVT()))
-	return resp, nil
+	storagepb.UnimplementedStorageServiceServer
+	server *Server
 }

@@ -30,12 +30,22 @@ const (
 	maxShortScans = defaultMaxOperations / 2
 )
 
-func isShort(forClient bool, limit int) bool { return forClient && limit <= shortScanKeys }
+func isShort(req coord.NodeRequest) bool {
+	switch req := req.(type) {
+	case coord.ListRequest:
+		return req.ForClient && req.Limit <= shortScanKeys
+	case coord.ClaimRangeRequest:
+		return req.ForClient && req.Limit <= shortScanKeys
+	case coord.EndClaimsRequest:
+		return true
+	}
+	return false
+}
 
 // sparesRPC reports whether a scan should do without an RPC of its own.
-func (c *Client) sparesRPC(ctx context.Context, forClient bool, limit int) bool {
+func (c *Client) sparesRPC(ctx context.Context, req coord.NodeRequest) bool {
 	observed := c.opts.Observed != nil && c.opts.Observed(ctx)
-	return isShort(forClient, limit) && !observed
+	return isShort(req) && !observed
 }
 
 // callScan is the kind of a pseudo call that carries a *shortScan, in the field Caller, through a link.
@@ -47,6 +57,7 @@ type shortScan struct {
 	places  chan struct{} // places is Client.scanPlaces.
 	request []byte
 	reply   storagepb.ScanReply
+	failure error
 	done    chan struct{}
 }
 
@@ -55,6 +66,9 @@ func (s *shortScan) keep(reply *storagepb.ScanReply) {
 	s.reply.Response = bytes.Clone(reply.GetResponse())
 	s.reply.Code = reply.GetCode()
 	s.reply.Error = strings.Clone(reply.GetError())
+	if failure := reply.GetFailure(); failure != nil {
+		s.failure = readFailure(failure)
+	}
 }
 
 // Done frees the scan's place. A caller that leaves earlier does not, because the scan still has a place on the node.
@@ -64,12 +78,8 @@ func (s *shortScan) Done(*coord.Call) {
 }
 
 // scanOnStream makes a short scan. The node drops the scan at the deadline of ctx, but learns of no cancellation.
-func (c *Client) scanOnStream(ctx context.Context, req *storagepb.ScanRequest) (*storagepb.ScanResponse, error) {
-	request, err := req.MarshalVT()
-	if err != nil {
-		return nil, notSent("scan %s: %v", c.opts.name(), err)
-	}
-	s := &shortScan{places: c.scanPlaces, request: request, done: make(chan struct{})}
+func (c *Client) scanOnStream(ctx context.Context, e *encoding, h coord.Header, req coord.NodeRequest) (any, error) {
+	s := &shortScan{places: c.scanPlaces, request: marshal(e.encodeRequest(h, req)), done: make(chan struct{})}
 	s.call.Kind = callScan
 	s.call.Caller = s
 	if deadline, ok := ctx.Deadline(); ok {
@@ -80,72 +90,48 @@ func (c *Client) scanOnStream(ctx context.Context, req *storagepb.ScanRequest) (
 	select {
 	case s.places <- struct{}{}:
 	case <-ctx.Done():
-		return nil, c.scanError(ctx, ctx.Err())
+		return nil, inDoubt("%v", ctx.Err())
 	}
 	c.small.do(&s.call)
 	select {
 	case <-s.done:
 	case <-ctx.Done():
-		return nil, c.scanError(ctx, ctx.Err())
+		return nil, inDoubt("%v", ctx.Err())
 	}
 
-	if err := s.call.Err; err != nil {
-		return nil, fmt.Errorf("%w: scan %s: %w", coord.ErrReplicaUnavailable, c.opts.name(), err)
+	switch {
+	case s.call.Err != nil:
+		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, s.call.Err)
+	case s.failure != nil:
+		return nil, s.failure
 	}
-	if code := codes.Code(s.reply.Code); code != codes.OK {
-		return nil, c.scanError(ctx, status.Error(code, s.reply.Error))
-	}
-	resp := new(storagepb.ScanResponse)
-	if err := resp.UnmarshalVTUnsafe(s.reply.Response); err != nil {
-		return nil, malformed("scan %s: %v", c.opts.name(), err)
-	}
-	if resp.StaleEpoch != 0 {
-		return nil, c.staleRing(resp.StaleEpoch)
-	}
-	return resp, nil
+	return e.read(req, e.unpack(&s.reply))
 }
 
-// scanError returns the error that the RPC Scan would have, given its status.
-func (c *Client) scanError(ctx context.Context, err error) error {
-	return unaryError(ctx, "scan "+c.opts.name(), err)
-}
-
-// listInProcess gets a short page from Options.Local, without encoding it. A zero claim claims nothing.
-func (c *Client) listInProcess(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
+// scanInProcess gets a short page from Options.Local, without encoding it.
+func (c *Client) scanInProcess(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
 	if err := c.Unavailable(); err != nil {
-		return coord.ScanPage{}, err
-	}
-	if req.After != nil {
-		req.After = new(*req.After) // The scan may outlast this call.
+		return nil, err
 	}
 	node := c.opts.Local
-	var page coord.ScanPage
-	list := func() (err error) {
-		if claim.Valid() {
-			page, err = node.opts.Replica.ClaimRange(ctx, req, claim)
-		} else {
-			page, err = node.opts.Replica.List(ctx, req)
-		}
+	var resp any
+	scan := func() (err error) {
+		resp, err = node.opts.Replica.Ask(ctx, h, req)
 		return err
 	}
 
 	// The caller does not read the page itself, because it must be able to leave a disk that hangs.
 	done := make(chan error, 1)
-	node.startScan(list, func(err error) { done <- err })
-	var err error
+	node.startScan(scan, func(err error) { done <- err })
 	select {
-	case err = <-done:
+	case err := <-done:
+		if err != nil {
+			return nil, readFailure(failureMessage(err)) // An error is the same wherever the node runs.
+		}
+		return resp, nil
 	case <-ctx.Done():
-		return coord.ScanPage{}, c.scanError(ctx, ctx.Err())
+		return nil, inDoubt("%v", ctx.Err())
 	}
-
-	if epoch := epochOf(err); epoch != 0 {
-		return coord.ScanPage{}, c.staleRing(epoch)
-	}
-	if err != nil {
-		return coord.ScanPage{}, c.scanError(ctx, unaryStatus(err))
-	}
-	return page, nil
 }
 
 // startScan runs a short scan on another goroutine, because it may wait for its turn or for the disk. The result goes
@@ -176,28 +162,25 @@ func (t *task) startScan(op *storagepb.Operation, now time.Time) {
 
 // readPage puts the page for an encoded request into the reply. The error is a gRPC status.
 func (t *task) readPage(request []byte, deadline time.Time) error {
-	req := new(storagepb.ScanRequest)
-	if err := req.UnmarshalVTUnsafe(request); err != nil {
+	m := new(storagepb.ScanRequest)
+	if err := m.UnmarshalVTUnsafe(request); err != nil {
 		return status.Errorf(codes.InvalidArgument, "decode the scan: %v", err)
 	}
-	if !isShort(req.ForClient, int(req.Limit)) {
+	req := readScanRequest(m)
+	if !isShort(req) {
 		return status.Errorf(codes.InvalidArgument, "want a client's scan of at most %d keys", shortScanKeys)
 	}
 
 	ctx, cancel := context.WithDeadline(t.exchange.stream.Context(), deadline)
 	defer cancel()
-	server := t.exchange.server
-	resp, err := (&service{server, server.opts.Replica}).Scan(ctx, req)
-	if err == nil {
-		t.scan.Response, err = resp.MarshalVT()
-	}
-	return err
+	serve(ctx, t.exchange.server.opts.Replica, readHeader(m), req).pack(t.scan)
+	return nil
 }
 
 // endScan queues the reply to a short scan.
 func (t *task) endScan(err error) {
-	failure := status.Convert(err)
-	t.scan.Code = uint32(failure.Code())
-	t.scan.Error = failure.Message()
+	if err != nil {
+		result{status: err}.pack(t.scan)
+	}
 	t.call.Finish(nil)
 }

@@ -25,8 +25,11 @@ type listingReplica struct {
 	list func(context.Context) error
 }
 
-func (r listingReplica) List(ctx context.Context, _ coord.ListRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, r.list(ctx)
+func (r listingReplica) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ListRequest); ok {
+		return coord.ScanPage{}, r.list(ctx)
+	}
+	return r.memoryReplica.Ask(ctx, h, req)
 }
 
 func listingWith(list func(context.Context) error) coord.Replica {
@@ -51,19 +54,22 @@ func TestOnlyShortScansOfClientsSpareTheirRPC(t *testing.T) {
 		background.ForClient = false
 		claim := coord.Claim{Transaction: 1, For: time.Second}
 		for name, tc := range map[string]struct {
-			call    scanCall
-			options Options
-			wantRPC bool
+			request  coord.NodeRequest
+			options  Options
+			wantRPCs int64
 		}{
-			"short":         {call: scanCall{method: "List", args: []any{shortListing()}}},
-			"claim":         {call: scanCall{method: "ClaimRange", args: []any{shortListing(), claim}}},
-			"end of claims": {call: scanCall{method: "EndClaims", args: []any{"t", coord.Since(1)}}},
-			"long":          {call: scanCall{method: "List", args: []any{long}}, wantRPC: true},
-			"background":    {call: scanCall{method: "List", args: []any{background}}, wantRPC: true},
-			"traced":        {scanCall{method: "List", args: []any{shortListing()}}, alwaysRPC(), true},
+			"short":         {request: shortListing()},
+			"claim":         {request: coord.ClaimRangeRequest{ListRequest: shortListing(), Claim: claim}},
+			"end of claims": {request: coord.EndClaimsRequest{Keyspace: "t", Transaction: 1}},
+			"long":          {request: long, wantRPCs: 1},
+			"background":    {request: background, wantRPCs: 1},
+			"traced":        {shortListing(), alwaysRPC(), 1},
 		} {
-			if sent := tc.call.send(t, node.connect(tc.options)); (sent != nil) != tc.wantRPC {
-				t.Errorf("%s: the RPC has the request %v", name, sent)
+			var sent traffic
+			tc.options.StatsHandler = &sent
+			must.Value(node.connect(tc.options).Ask(t.Context(), coord.Header{}, tc.request))(t)
+			if sent.calls.Load() != tc.wantRPCs {
+				t.Errorf("%s: %d RPCs, want %d", name, sent.calls.Load(), tc.wantRPCs)
 			}
 		}
 	})
@@ -90,9 +96,9 @@ func TestShortScanFindsWhatItsRPCFinds(t *testing.T) {
 		req.After = &coord.Position{Keyspace: "t", Key: "k03"}
 		req.Limit = 10
 		req.ValueBytes = 1 << 10
-		want, err := node.connect(alwaysRPC()).List(t.Context(), req)
+		want, err := coord.Ask(t.Context(), node.connect(alwaysRPC()), coord.Header{}, req)
 		must.Succeed(t, err)
-		got, err := client.List(t.Context(), req)
+		got, err := coord.Ask(t.Context(), client, coord.Header{}, req)
 		got.At = want.At // The node's own commits go on.
 		if err != nil || len(got.Items) != req.Limit || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v and error %v, want %+v", got, err, want)
@@ -100,30 +106,11 @@ func TestShortScanFindsWhatItsRPCFinds(t *testing.T) {
 	})
 }
 
-func TestShortScanFailsAsItsRPCFails(t *testing.T) {
-	kinds := []error{
-		coord.ErrReplicaUnavailable, coord.ErrReplicaRejected, coord.ErrCorrupt, coord.ErrIndexIncomplete,
-		coord.ErrOverloaded,
-	}
+func TestPanicFailsAShortScan(t *testing.T) {
 	onBothStreams(t, func(t *testing.T, start starter) {
-		for _, cause := range append(kinds, &coord.StaleRingError{Epoch: 7}, nil) {
-			node := start(t, listingWith(func(context.Context) error {
-				if cause == nil {
-					panic("a bug")
-				}
-				return cause
-			}))
-			_, want := node.connect(alwaysRPC()).List(t.Context(), shortListing())
-			_, got := node.connect(Options{}).List(t.Context(), shortListing())
-
-			same := got != nil && epochOf(got) == epochOf(want)
-			for _, kind := range kinds {
-				same = same && errors.Is(got, kind) == errors.Is(want, kind)
-			}
-			if !same {
-				t.Errorf("got %v, want %v", got, want)
-			}
-		}
+		client := start(t, listingWith(func(context.Context) error { panic("a bug") })).connect(Options{})
+		_, err := client.Ask(t.Context(), coord.Header{}, shortListing())
+		wantMeaning(t, shortListing(), err, coord.ErrReplicaUnavailable)
 	})
 }
 
@@ -141,7 +128,7 @@ func TestWaitingScansDelayNoRead(t *testing.T) {
 	defer close(turn)
 	for range defaultMaxOperations + 1 {
 		listings.Go(func() {
-			if _, err := client.List(t.Context(), shortListing()); err != nil {
+			if _, err := coord.Ask(t.Context(), client, coord.Header{}, shortListing()); err != nil {
 				t.Error(err)
 			}
 		})
@@ -175,7 +162,7 @@ func TestCallerLeavesAScanThatHangs(t *testing.T) {
 			return nil
 		})).connect(Options{})
 
-		_, err := client.List(ctx, shortListing())
+		_, err := coord.Ask(ctx, client, coord.Header{}, shortListing())
 		close(disk)
 		if !errors.Is(err, context.Canceled) || !errors.Is(err, coord.ErrReplicaUnavailable) {
 			t.Errorf("got %v, want the cancellation", err)
@@ -190,7 +177,7 @@ func TestNodeDropsAScanAtItsDeadline(t *testing.T) {
 		return ctx.Err()
 	})).address)
 	req := shortListing()
-	if got := scanReply(t, s, listMessage(&req)); got != codes.DeadlineExceeded {
+	if got := scanReply(t, s, listMessage(coord.Header{}, req)); got != codes.DeadlineExceeded {
 		t.Errorf("the reply has the code %v", got)
 	}
 }
@@ -199,7 +186,7 @@ func TestStreamCarriesNoLongScan(t *testing.T) {
 	s := greet(t, startNode(t, newMemoryReplica()).address)
 	req := shortListing()
 	req.Limit++
-	if got := scanReply(t, s, listMessage(&req)); got != codes.InvalidArgument {
+	if got := scanReply(t, s, listMessage(coord.Header{}, req)); got != codes.InvalidArgument {
 		t.Errorf("the reply has the code %v", got)
 	}
 }

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"context"
-	"fmt"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
@@ -19,8 +18,8 @@ type summaryCaller struct {
 // Done wakes the goroutine that waits for the summary.
 func (s *summaryCaller) Done(*coord.Call) { close(s.done) }
 
-// CatalogSummary implements coord.NodeMaintainer. Its message is a read without a key.
-func (c *Client) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
+// askForSummary sends a coord.CatalogSummaryRequest. Its message is a read without a key.
+func (c *Client) askForSummary(ctx context.Context) (coord.CatalogSummary, error) {
 	l := c.small
 	caller := &summaryCaller{done: make(chan struct{})}
 	call := &coord.Call{Kind: coord.CallHead, Caller: caller}
@@ -29,8 +28,7 @@ func (c *Client) CatalogSummary(ctx context.Context) (coord.CatalogSummary, erro
 	select {
 	case <-caller.done:
 	case <-ctx.Done():
-		return coord.CatalogSummary{}, fmt.Errorf("%w: catalog of %s: %w",
-			coord.ErrReplicaUnavailable, l.opts.name(), ctx.Err())
+		return coord.CatalogSummary{}, inDoubt("%v", ctx.Err())
 	}
 	if call.Err == nil {
 		l.pings.Reset(pingInterval) // The response has brought the node's clock.
@@ -40,9 +38,13 @@ func (c *Client) CatalogSummary(ctx context.Context) (coord.CatalogSummary, erro
 
 // summarize responds to a request for the summary of the catalog.
 func (t *task) summarize(ctx context.Context, replica coord.Replica) {
-	resp, err := replica.CatalogSummary(ctx)
-	t.summary = &storagepb.CatalogResponse{Uuid: resp.UUID, Stamp: stampMessage(resp.Stamp), Checksum: resp.Checksum}
+	resp, err := coord.Ask(ctx, replica, coord.Header{}, coord.CatalogSummaryRequest{})
+	t.summary = summaryMessage(resp)
 	t.call.Finish(err)
+}
+
+func summaryMessage(s coord.CatalogSummary) *storagepb.CatalogResponse {
+	return &storagepb.CatalogResponse{Uuid: s.UUID, Stamp: stampMessage(s.Stamp), Checksum: s.Checksum}
 }
 
 func readSummary(m *storagepb.CatalogResponse) coord.CatalogSummary {

@@ -12,13 +12,13 @@ func TestSummaryIsCurrentAndBringsAHeartbeat(t *testing.T) {
 	s := servePebble(t, pebble.NodeOptions{ID: "storage-1", Dir: t.TempDir(), MinFreeBytes: 1}, Options{})
 	for i, id := range []string{"shop", "blog"} {
 		topology := coord.Topology{Cluster: "c", Epoch: 1, Version: uint64(i + 1)}
-		full := must.Value(s.Catalog(t.Context(), coord.CatalogRequest{
+		full := must.Value(coord.Ask(t.Context(), s, coord.Header{}, coord.CatalogRequest{
 			Stamp: topology.Stamp(), Topology: must.Value(topology.Encode())(t),
 			Tenants: []coord.TenantRecord{{ID: id, ReplicationFactor: 1}},
 		}))(t)
 		before := s.Heartbeat()
 
-		got := must.Value(s.CatalogSummary(t.Context()))(t)
+		got := must.Value(coord.Ask(t.Context(), s, coord.Header{}, coord.CatalogSummaryRequest{}))(t)
 		want := coord.CatalogSummary{UUID: full.UUID, Stamp: topology.Stamp(), Checksum: full.Checksum}
 		if got != want {
 			t.Errorf("got %+v, want %+v", got, want)
@@ -29,7 +29,7 @@ func TestSummaryIsCurrentAndBringsAHeartbeat(t *testing.T) {
 	}
 
 	s.stop(t)
-	if _, err := s.CatalogSummary(t.Context()); err == nil {
+	if _, err := coord.Ask(t.Context(), s, coord.Header{}, coord.CatalogSummaryRequest{}); err == nil {
 		t.Error("a closed client has returned a summary")
 	}
 }

@@ -79,10 +79,11 @@ func TestStorageOverTLS(t *testing.T) {
 	if c := done.wait(t); c.Err != nil || len(c.Held.Value) != largeValue+1 {
 		t.Errorf("read: %v, %d bytes", c.Err, len(c.Held.Value))
 	}
-	if d, err := client.Describe(testContext(t)); err != nil || d.ID != "storage-1" {
+	if d, err := coord.Describe(testContext(t), client); err != nil || d.ID != "storage-1" {
 		t.Errorf("describe: %v, %v", d, err)
 	}
-	if _, err := client.Scan(testContext(t), coord.ScanRequest{Keyspace: "t", Limit: 1}); err != nil {
+	scan := coord.ScanRequest{Keyspace: "t", Limit: 1}
+	if _, err := coord.Ask(testContext(t), client, coord.Header{}, scan); err != nil {
 		t.Errorf("scan: %v", err)
 	}
 

@@ -53,8 +53,9 @@ func (s *Service) EndBackup(ctx context.Context, snapshot *coord.Snapshot, missi
 	bounded, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	_, errs := cluster.AskEnough(bounded, nodes, cluster.AtLeast(len(nodes)-1), protocol.RequestStragglerWait,
-		func(ctx context.Context, p *cluster.Peer) (none struct{}, _ error) {
-			return none, p.Replica.CloseSnapshot(ctx, nodeMark(&snapshot.BackupMark, p), whole(p))
+		func(ctx context.Context, p *cluster.Peer) (coord.Done, error) {
+			req := coord.CloseSnapshotRequest{Mark: nodeMark(&snapshot.BackupMark, p), Remember: whole(p)}
+			return cluster.Ask(ctx, v, p, req)
 		})
 
 	mark.Nodes = map[string]coord.Moment{}

@@ -189,7 +189,7 @@ func (c *cut) ping(ctx context.Context) time.Duration {
 		trips, c.errs = cluster.AskEnough(ctx, c.asked, c.covers, protocol.RequestStragglerWait,
 			func(ctx context.Context, p *cluster.Peer) (time.Duration, error) {
 				began := time.Now()
-				switch d, err := p.Replica.Describe(ctx); {
+				switch d, err := coord.Describe(ctx, p.Replica); {
 				case err != nil:
 					return 0, err
 				case d.UUID != cmp.Or(p.Node.UUID, d.UUID):
@@ -262,9 +262,7 @@ func (c *cut) take(
 	holding, cancel := context.WithTimeout(ctx, limit/2)
 	defer cancel()
 	moments, holdErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Moment, error) {
-		return p.Replica.Hold(holding, coord.HoldRequest{
-			Snapshot: id, Limit: limit, Epoch: t.Epoch, Generation: p.Disk.Generation(),
-		})
+		return cluster.Ask(holding, c.view, p, coord.HoldRequest{Snapshot: id, Limit: limit})
 	})
 	mark := coord.BackupMark{Snapshot: id, At: wall(), Epoch: t.Epoch, Nodes: map[string]coord.Moment{}}
 	c.pause = time.Since(began)
@@ -273,7 +271,7 @@ func (c *cut) take(
 	releasing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit+protocol.RequestStragglerWait)
 	defer cancel()
 	deltas, releaseErrs := cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Delta, error) {
-		return p.Replica.Release(releasing, id, nodeMark(previous, p))
+		return cluster.Ask(releasing, c.view, p, coord.ReleaseRequest{Snapshot: id, Base: nodeMark(previous, p)})
 	})
 
 	c.deltas = make([]coord.Delta, len(c.asked))
@@ -295,7 +293,6 @@ func (c *cut) counts(p *cluster.Peer) bool { return nodeMark(&c.BackupMark, p).S
 func (c *cut) close(ctx context.Context, nodes []*cluster.Peer) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), protocol.RequestStragglerWait)
 	defer cancel()
-	cluster.AskEach(nodes, func(p *cluster.Peer) (none struct{}, _ error) {
-		return none, p.Replica.CloseSnapshot(ctx, coord.NodeMark{Snapshot: c.BackupMark.Snapshot}, false)
-	})
+	req := coord.CloseSnapshotRequest{Mark: coord.NodeMark{Snapshot: c.BackupMark.Snapshot}}
+	cluster.AskEach(nodes, func(p *cluster.Peer) (coord.Done, error) { return cluster.Ask(ctx, c.view, p, req) })
 }

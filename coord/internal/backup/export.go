@@ -150,7 +150,7 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 
 		var page coord.ExportPage
 		found, next, err := x.reader.list(ctx, v, tenant, coord.ListRequest{
-			Epoch: v.Topology.Epoch, Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit,
+			Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit,
 			Skip: coord.InternalPrefixes(), // The record that decides a lock is read by its name.
 		})
 		if err == nil {

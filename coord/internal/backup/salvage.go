@@ -30,11 +30,11 @@ func (s *salvage) list(
 	var all panics.Group
 	for i, p := range peers {
 		all.Go(func() {
-			pages[i], errs[i] = s.scan(ctx, p, req)
+			pages[i], errs[i] = s.scan(ctx, v, p, req)
 			if errors.Is(errs[i], coord.ErrCorrupt) {
 				// The node's readable keys may be the last copies.
 				s.fail(p.Node.ID, errs[i])
-				pages[i], errs[i] = s.scanAroundDamage(ctx, p, req)
+				pages[i], errs[i] = s.scanAroundDamage(ctx, v, p, req)
 			}
 		})
 	}
@@ -72,7 +72,9 @@ func (s *salvage) list(
 var errSilent = errors.New("no response in time")
 
 // scan asks a node for a page of keys, and retries while the node may be restarting, unless an earlier scan gave up.
-func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ListRequest) (page coord.ScanPage, err error) {
+func (s *salvage) scan(
+	ctx context.Context, v *cluster.View, p *cluster.Peer, req coord.ListRequest,
+) (page coord.ScanPage, err error) {
 	before := s.failure(p.Node.ID)
 	if errors.Is(before, errSilent) {
 		return page, before
@@ -81,7 +83,7 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ListReque
 	defer cancel()
 	for ends := time.Now().Add(protocol.RetryLimit); ctx.Err() == nil; {
 		if err = p.Unavailable(); err == nil {
-			page, err = p.List(ctx, req)
+			page, err = cluster.Ask(ctx, v, p, req)
 		}
 		if err != nil && ctx.Err() != nil {
 			break
@@ -99,7 +101,7 @@ func (s *salvage) scan(ctx context.Context, p *cluster.Peer, req coord.ListReque
 // ever narrower token spans, and skips the narrowest span if that span is damaged too. So the export gets past the
 // block, and omits little more than the block's keys.
 func (s *salvage) scanAroundDamage(
-	ctx context.Context, p *cluster.Peer, req coord.ListRequest,
+	ctx context.Context, v *cluster.View, p *cluster.Peer, req coord.ListRequest,
 ) (page coord.ScanPage, err error) {
 	end := req.Span.Last
 	if req.After != nil {
@@ -107,7 +109,7 @@ func (s *salvage) scanAroundDamage(
 	}
 	for _, bits := range []int{4, 8, 12} { // Each try scans a smaller token span, at most 2^-bits of the ring.
 		req.Span.Last = req.Span.First | ^ring.Token(0)>>bits
-		if page, err = s.scan(ctx, p, req); !errors.Is(err, coord.ErrCorrupt) {
+		if page, err = s.scan(ctx, v, p, req); !errors.Is(err, coord.ErrCorrupt) {
 			break
 		}
 		page = coord.ScanPage{}

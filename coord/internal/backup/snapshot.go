@@ -94,11 +94,11 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ListRequest
 	headsOnly := healthy[:min(max(rf-1-len(r.view.Members)+len(healthy), 0), max(len(healthy)-1, 0))]
 	req.ValueBytes = exportBytes
 	scan := r.view.ScanSnapshots(rf, nodes)
-	scan.Ask = func(p *cluster.Peer, ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
+	scan.Ask = func(ctx context.Context, p *cluster.Peer, req coord.ListRequest) (coord.ScanPage, error) {
 		if slices.Contains(headsOnly, p) {
 			req.ValueBytes = 0
 		}
-		page, err := p.ExportSnapshot(ctx, coord.SnapshotRequest{
+		page, err := cluster.AskAtAnyEpoch(ctx, p, coord.SnapshotRequest{
 			Snapshot: r.snapshot, Keyspace: req.Keyspace, Since: nodeMark(r.base, p).At,
 			After: req.After, Limit: req.Limit, ValueBytes: req.ValueBytes,
 		})

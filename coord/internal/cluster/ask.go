@@ -13,6 +13,22 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
+// Ask sends a request to a node, fenced by the epoch of a view and by the known generation of the node's disk.
+// A page that is outside the bounds of its request causes a coord.ErrInvariant.
+func Ask[Response any](ctx context.Context, v *View, p *Peer, req coord.Request[Response]) (Response, error) {
+	return askAt(ctx, v.Topology.Epoch, p, req)
+}
+
+// AskAtAnyEpoch is like Ask, for a request whose meaning does not depend on the ring (see coord.FencingOf).
+func AskAtAnyEpoch[Response any](ctx context.Context, p *Peer, req coord.Request[Response]) (Response, error) {
+	return askAt(ctx, 0, p, req)
+}
+
+func askAt[Response any](ctx context.Context, epoch uint64, p *Peer, req coord.Request[Response]) (Response, error) {
+	h := coord.Header{Epoch: epoch, Generation: p.Disk.Generation()}
+	return coord.Ask(ctx, pageChecker{p}, h, req)
+}
+
 // AskEach calls ask concurrently for all peers that are not known to be unavailable. The results are in the order
 // of peers. AskEach waits for every call. Work that can do without some responses uses AskEnough.
 func AskEach[T any](peers []*Peer, ask func(*Peer) (T, error)) (responses []T, errs []error) {

@@ -34,32 +34,32 @@ func (c *Cluster) keepRevocations(ctx context.Context) {
 func (c *Cluster) callCatalog(
 	ctx context.Context, n coord.StorageNode, req coord.CatalogRequest,
 ) (coord.CatalogResponse, error) {
-	return askNode(c, n, func(r coord.NodeMaintainer) (coord.CatalogResponse, error) { return r.Catalog(ctx, req) })
+	return askUnfenced(ctx, c, n, req)
 }
 
 // catalogSummary asks a node for the summary of that copy.
 func (c *Cluster) catalogSummary(ctx context.Context, n coord.StorageNode) (coord.CatalogSummary, error) {
 	began := time.Now()
-	summary, err := askNode(c, n, func(r coord.NodeMaintainer) (coord.CatalogSummary, error) {
-		return r.CatalogSummary(ctx)
-	})
+	summary, err := askUnfenced(ctx, c, n, coord.CatalogSummaryRequest{})
 	if p := c.View().Peers[n.ID]; p != nil && err == nil {
 		p.polled(time.Since(began))
 	}
 	return summary, err
 }
 
-// askNode makes one call. A node that the current View lacks gets a temporary connection.
-func askNode[T any](c *Cluster, n coord.StorageNode, ask func(coord.NodeMaintainer) (T, error)) (result T, err error) {
+// askUnfenced sends a request that needs no header. A node that the current View lacks gets a temporary connection.
+func askUnfenced[T any](
+	ctx context.Context, c *Cluster, n coord.StorageNode, req coord.Request[T],
+) (result T, _ error) {
 	if p := c.View().Peers[n.ID]; p != nil && p.Node.UUID == n.UUID && p.Node.Address() == n.Address() {
-		return ask(p.Replica)
+		return coord.Ask(ctx, p.Replica, coord.Header{}, req)
 	}
 	replica, err := c.options.Connect(n)
 	if err != nil {
 		return result, fmt.Errorf("connect to the node at %s: %w", n.Address(), err)
 	}
 	defer replica.Close()
-	return ask(replica)
+	return coord.Ask(ctx, replica, coord.Header{}, req)
 }
 
 // catalogRestored reloads the tenants, which may have come from an outdated metadata store.

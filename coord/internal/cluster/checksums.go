@@ -72,11 +72,10 @@ func (v *View) firstChecksums(
 	responses, errs := AskEnough(ctx, replicas, AtLeast(1), protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, replica *Peer) ([]coord.SpanChecksums, error) {
 			req := query
-			req.Epoch = v.Topology.Epoch
 			for _, i := range held[replica] {
 				req.Spans = append(req.Spans, replicaRanges[i].Span)
 			}
-			return replica.Replica.Checksums(ctx, req)
+			return Ask(ctx, v, replica, req)
 		})
 	end := len(replicaRanges)
 	for r, replica := range replicas {

@@ -92,7 +92,7 @@ func (c *Cluster) Identify(ctx context.Context, n coord.StorageNode) (coord.Node
 		return coord.NodeDescription{}, fmt.Errorf("connect to node %q at %s: %w", n.ID, n.Address(), err)
 	}
 	defer replica.Close()
-	who, err := replica.Describe(ctx)
+	who, err := coord.Describe(ctx, replica)
 	if err != nil {
 		return coord.NodeDescription{}, &coord.QuorumError{Phase: "ask storage node who it is",
 			Level: coord.One, Need: 1,

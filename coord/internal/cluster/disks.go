@@ -183,7 +183,7 @@ func (c *Cluster) raise(ctx context.Context, peers []*Peer) error {
 	asking, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	raised, errs := AskEach(peers, func(p *Peer) (uint64, error) {
-		return p.Replica.Advance(asking, p.Disk.Generation(), 0)
+		return AskAtAnyEpoch(asking, p, coord.RaiseGenerationRequest{Known: p.Disk.Generation()})
 	})
 	for i, p := range peers {
 		if errs[i] == nil {

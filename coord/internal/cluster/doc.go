@@ -10,8 +10,8 @@
 //     ring belong together.
 //   - A tenant is cached only once the revocations of access tokens that precede it are known, and a request gets it
 //     only if the request's guard (package guard) agrees. So no revoked token reaches a later tenant with the same id.
-//   - Every call states the highest known generation (see Disk) of the node's disk, so that an outdated
-//     copy of the disk has no vote.
+//   - Every call states the highest known generation (see Disk) of the node's disk, so that an outdated copy of the
+//     disk has no vote. Ask does that for requests, and coord.FencingOf lists those that a node serves anyway.
 //   - InFlight.Drain waits for everything between Begin and End.
 //
 // The command "make test PART=cluster" tests this package.

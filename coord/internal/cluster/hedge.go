@@ -42,7 +42,7 @@ func (s *MemberScan) ranked(req *coord.ListRequest) []*Peer {
 // majority returns the nodes to ask first, given the result of ranked, or nil if all must be asked at once.
 func (s *MemberScan) majority(ranked []*Peer) []*Peer {
 	troubled := func(p *Peer) bool { return p.Unavailable() != nil || p.Behind.Load() || p.queries.Waited() > 0 }
-	if ranked == nil || s.claims || slices.ContainsFunc(s.Nodes, troubled) {
+	if ranked == nil || s.claim.Valid() || slices.ContainsFunc(s.Nodes, troubled) {
 		return nil
 	}
 	if Common(ranked, s.Nodes) < len(s.Nodes) {

@@ -22,16 +22,16 @@ type MemberScan struct {
 	Nodes []*Peer // Nodes are the nodes to ask.
 	// SilentAfter is how long a node is waited for if enough other nodes have responded.
 	SilentAfter time.Duration
-	// Ask gets a page from one node.
-	Ask func(*Peer, context.Context, coord.ListRequest) (coord.ScanPage, error)
+	// Ask, unless nil, gets a page from one node by another request than a listing.
+	Ask func(context.Context, *Peer, coord.ListRequest) (coord.ScanPage, error)
 	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes
 	// have their index.
 	CanFallBack bool
 
 	scope           scanScope
 	fullyReplicated bool
-	claims          bool // claims is set by Claim. No node may be spared then.
-	acrossTags      bool // acrossTags is set if the scan passes several partitions, and so keys spread unevenly.
+	claim           coord.Claim // claim is valid after Claim. No node may be spared then.
+	acrossTags      bool        // acrossTags is set if the scan passes several partitions, and so keys spread unevenly.
 
 	client  string // client is the tenant whose request the scan serves, or empty for background work.
 	charge  *func(ctx context.Context, tenant string, names int)
@@ -43,7 +43,7 @@ type MemberScan struct {
 func (v *View) ScanInBackground(t *coord.Tenant) *MemberScan { return v.scanOf(t, ring.Everything()) }
 
 func (v *View) scanOf(t *coord.Tenant, span ring.Span) *MemberScan {
-	s := &MemberScan{View: v, SilentAfter: protocol.RequestStragglerWait, Ask: (*Peer).List}
+	s := &MemberScan{View: v, SilentAfter: protocol.RequestStragglerWait}
 	s.scope = v.scopeOf(t.Keyspace, t.ReplicationFactor, span)
 	s.limitTo(span)
 	return s
@@ -56,11 +56,17 @@ func (v *View) ScanSnapshots(rf int, nodes []*Peer) *MemberScan {
 }
 
 // Claim makes each page claim its range of names on all nodes.
-func (s *MemberScan) Claim(claim coord.Claim) {
-	s.claims = true
-	s.Ask = func(p *Peer, ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-		return p.ClaimRange(ctx, req, claim)
+func (s *MemberScan) Claim(claim coord.Claim) { s.claim = claim }
+
+// askNode gets a page from one node.
+func (s *MemberScan) askNode(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
+	switch {
+	case s.Ask != nil:
+		return s.Ask(ctx, p, req)
+	case s.claim.Valid():
+		return Ask(ctx, s.View, p, coord.ClaimRangeRequest{ListRequest: req, Claim: s.claim})
 	}
+	return Ask(ctx, s.View, p, req)
 }
 
 // IntactMembers returns the members from before the topology change in progress, except those that have lost data.
@@ -151,7 +157,7 @@ func (s *MemberScan) try(ctx context.Context, req coord.ListRequest) ([]ScanResp
 // send asks a node for the items of a request, and for the values that are the node's to send.
 func (r *pageRequest) send(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
 	req.ValueFilter = r.values.filterOf(p)
-	page, err := r.Ask(p, ctx, req)
+	page, err := r.askNode(ctx, p, req)
 	r.work.add(&page)
 	return page, err
 }
@@ -174,7 +180,7 @@ func (r *pageRequest) askForDigest(ctx context.Context, p *Peer) (coord.ScanPage
 	req.Digest = true
 	req.ValueFilter = coord.NoValues // A node of release 0.4.0 sends its items instead.
 	began := time.Now()
-	page, err := r.Ask(p, ctx, req)
+	page, err := r.askNode(ctx, p, req)
 	r.notePage(p, began, err)
 	return page, err
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
@@ -33,17 +34,39 @@ func (b pageBounds) check(page *coord.ScanPage) error {
 	return nil
 }
 
-// checked returns the result of a call for a page, but makes the call fail if the page is out of bounds.
-func (p *Peer) checked(page coord.ScanPage, err error, bounds pageBounds) (coord.ScanPage, error) {
-	if err != nil {
-		return page, err
+// boundsOf returns the bounds of a request for a page.
+func boundsOf(req coord.NodeRequest) pageBounds {
+	switch req := req.(type) {
+	case coord.ListRequest:
+		return pageBounds{req.Keyspace, req.Order, req.After}
+	case coord.ClaimRangeRequest:
+		return pageBounds{req.Keyspace, req.Order, req.After}
+	case coord.ScanRequest:
+		return pageBounds{req.Keyspace, coord.ByToken, req.After}
+	case coord.GarbageRequest:
+		return pageBounds{req.Keyspace, coord.ByToken, req.After}
+	case coord.SnapshotRequest:
+		return pageBounds{req.Keyspace, coord.ByToken, req.After}
 	}
-	if err := bounds.check(&page); err != nil {
+	return pageBounds{}
+}
+
+// pageChecker asks a peer, and makes a request fail if the response is a page that is out of bounds.
+type pageChecker struct{ *Peer }
+
+// Ask implements coord.Asker.
+func (p pageChecker) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	resp, err := p.Replica.Ask(ctx, h, req)
+	page, isPage := resp.(coord.ScanPage)
+	if err != nil || !isPage {
+		return resp, err
+	}
+	if err := boundsOf(req).check(&page); err != nil {
 		err = fmt.Errorf("storage node %s: %w", p.Node.ID, err)
 		if p.violated != nil {
 			p.violated(err)
 		}
-		return coord.ScanPage{}, err
+		return nil, err
 	}
-	return page, nil
+	return resp, nil
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"testing"
 
@@ -33,9 +34,21 @@ func TestPagesOutOfBoundsFailAndAreReported(t *testing.T) {
 			reported = err
 			return err
 		}}
-		page, err := p.checked(test.page, nil, pageBounds{"shop", coord.ByName, at("b")})
+		p.Replica = onePage{page: test.page}
+		req := coord.ListRequest{Keyspace: "shop", Order: coord.ByName, After: at("b")}
+		page, err := AskAtAnyEpoch(t.Context(), p, req)
 		if errors.Is(err, coord.ErrInvariant) == test.valid || reported != err || (err != nil && len(page.Items) > 0) {
 			t.Errorf("%s: got %d items and %v, reported %v", name, len(page.Items), err, reported)
 		}
 	}
+}
+
+// onePage responds to every request with the same page.
+type onePage struct {
+	coord.Replica
+	page coord.ScanPage
+}
+
+func (r onePage) Ask(context.Context, coord.Header, coord.NodeRequest) (any, error) {
+	return r.page, nil
 }

@@ -44,7 +44,7 @@ type Peer struct {
 // Describe fetches and remembers the node's description, and checks whether the node's disk is an outdated copy.
 func (p *Peer) Describe(ctx context.Context) (coord.NodeDescription, error) {
 	known := p.Disk.Generation()
-	who, err := p.Replica.Describe(ctx)
+	who, err := coord.Describe(ctx, p.Replica)
 	if err == nil {
 		p.described.Store(&who)
 		p.Disk.compare(who.Generation, max(known, who.LostGeneration))
@@ -318,9 +318,9 @@ func (p *Peer) Changes(
 ) (coord.ChangesPage, error) {
 	ctx, cancel := context.WithTimeout(ctx, wait+changesTimeout)
 	defer cancel()
-	return p.Replica.Changes(ctx, coord.ChangesRequest{
+	return AskAtAnyEpoch(ctx, p, coord.ChangesRequest{
 		Keyspace: keyspace, Filter: filter, After: after, Limit: ChangesPage, Wait: wait,
-		Generation: p.Disk.Generation(), Now: p.clock.Wall().UnixNano(),
+		Now: p.clock.Wall().UnixNano(),
 	})
 }
 

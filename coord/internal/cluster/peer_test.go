@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"time"
@@ -9,44 +8,19 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ops/test/support/fakenode"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // idleReplica is a replica that is never called. Only its availability
 // matters.
 type idleReplica struct {
 	fakenode.Empty
-	coord.Snapshotter
-	coord.Eraser
-	coord.Forgetter
-	coord.Pruner
 	down error
 }
 
-func (idleReplica) Do(*coord.Call)       {}
-func (r idleReplica) Unavailable() error { return r.down }
-func (idleReplica) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{}, nil
-}
-func (idleReplica) Sizes(context.Context, []string) ([]coord.Usage, error) { return nil, nil }
-func (idleReplica) Changes(context.Context, coord.ChangesRequest) (coord.ChangesPage, error) {
-	return coord.ChangesPage{}, nil
-}
+func (idleReplica) Do(*coord.Call)             {}
+func (r idleReplica) Unavailable() error       { return r.down }
 func (idleReplica) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
-func (idleReplica) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
-	return coord.CatalogResponse{}, nil
-}
-func (idleReplica) Checksums(context.Context, coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	return nil, nil
-}
-func (idleReplica) Advance(context.Context, uint64, uint64) (uint64, error) { return 1, nil }
-func (idleReplica) Strip(context.Context, int64) (bool, error)              { return false, nil }
-func (idleReplica) Clear(context.Context, uint64, string) (bool, error)     { return false, nil }
-func (idleReplica) Discard(context.Context, uint64, []ring.Span) error      { return nil }
-func (idleReplica) Floors(context.Context, uint64, uint64, []coord.LowWaterMark) ([]coord.LowWaterMark, error) {
-	return nil, nil
-}
-func (idleReplica) Close() error { return nil }
+func (idleReplica) Close() error               { return nil }
 
 // A short pause matters to the next request, but not to an operator.
 func TestFrozenPeerIsReported(t *testing.T) {

@@ -54,7 +54,7 @@ func scanAtLeast(ctx context.Context, nodes []*Peer, need int, req coord.ListReq
 	ctx, cancel := context.WithTimeout(ctx, BackgroundTimeout)
 	defer cancel()
 	pages, errs := AskEnough(ctx, nodes, AtLeast(need), protocol.RequestStragglerWait,
-		func(ctx context.Context, p *Peer) (coord.ScanPage, error) { return p.List(ctx, req) })
+		func(ctx context.Context, p *Peer) (coord.ScanPage, error) { return AskAtAnyEpoch(ctx, p, req) })
 
 	var responses []ScanResponse
 	for i, p := range nodes {

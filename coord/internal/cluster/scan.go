@@ -10,47 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// Scan calls the method of that name on the node, with the known generation of its disk.
-func (p *Peer) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	req.Generation = p.Disk.Generation()
-	page, err := p.Replica.Scan(ctx, req)
-	return p.checked(page, err, pageBounds{req.Keyspace, coord.ByToken, req.After})
-}
-
-// List calls the method of that name on the node, with the known generation of its disk.
-func (p *Peer) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	req.Generation = p.Disk.Generation()
-	page, err := p.Replica.List(ctx, req)
-	return p.checked(page, err, pageBounds{req.Keyspace, req.Order, req.After})
-}
-
-// ClaimRange calls the method of that name on the node, with the known generation of its disk.
-func (p *Peer) ClaimRange(ctx context.Context, req coord.ListRequest, claim coord.Claim) (coord.ScanPage, error) {
-	req.Generation = p.Disk.Generation()
-	page, err := p.Replica.ClaimRange(ctx, req, claim)
-	return p.checked(page, err, pageBounds{req.Keyspace, req.Order, req.After})
-}
-
-// FindGarbage calls the method of that name on the node, with the known generation of its disk.
-func (p *Peer) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
-	req.Generation = p.Disk.Generation()
-	page, err := p.Replica.FindGarbage(ctx, req)
-	return p.checked(page, err, pageBounds{req.Keyspace, coord.ByToken, req.After})
-}
-
-// ExportSnapshot calls the method of that name on the node, with the known generation of its disk.
-func (p *Peer) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
-	req.Generation = p.Disk.Generation()
-	page, err := p.Replica.ExportSnapshot(ctx, req)
-	return p.checked(page, err, pageBounds{req.Keyspace, coord.ByToken, req.After})
-}
-
-// Journal calls the method of that name on the node, with the known generation of its disk.
-func (p *Peer) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
-	req.Generation = p.Disk.Generation()
-	return p.Replica.Journal(ctx, req)
-}
-
 // ScanResponse is one node's response to a scan that several nodes were asked for.
 type ScanResponse struct {
 	Peer *Peer
@@ -60,17 +19,10 @@ type ScanResponse struct {
 // ScanAll asks nodes for the same page of a scan, and returns the responses and the joined errors of the other
 // nodes. ScanAll serves background work, and waits for silent nodes only until enough nodes have responded.
 func ScanAll(
-	ctx context.Context, peers []*Peer, enough Enough, req coord.ScanRequest,
+	ctx context.Context, v *View, peers []*Peer, enough Enough, req coord.Request[coord.ScanPage],
 ) (responses []ScanResponse, failure error) {
 	return ScanEach(ctx, peers, enough, func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-		return p.Scan(ctx, req)
-	})
-}
-
-// FindGarbage is like ScanAll for coord.Scanner.FindGarbage. One response is enough to stop waiting for silent nodes.
-func FindGarbage(ctx context.Context, peers []*Peer, req coord.GarbageRequest) ([]ScanResponse, error) {
-	return ScanEach(ctx, peers, AtLeast(1), func(ctx context.Context, p *Peer) (coord.ScanPage, error) {
-		return p.FindGarbage(ctx, req)
+		return Ask(ctx, v, p, req)
 	})
 }
 

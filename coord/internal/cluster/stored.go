@@ -39,7 +39,7 @@ func (c *Cluster) StoredSizes(ctx context.Context, tenants []coord.Tenant) (coor
 	asked := slices.DeleteFunc(slices.Clone(v.Members), func(p *Peer) bool { return keyspaces[p] == nil })
 	responses, errs := AskEnough(ctx, asked, enough, protocol.RequestStragglerWait,
 		func(ctx context.Context, p *Peer) ([]coord.Usage, error) {
-			return p.Replica.Sizes(ctx, keyspaces[p])
+			return Ask(ctx, v, p, coord.SizesRequest{Keyspaces: keyspaces[p]})
 		})
 	failed := &coord.QuorumError{Phase: "measure tenants", Level: coord.Quorum, Need: (len(asked) + 1) / 2}
 	unread := map[*Peer][]coord.Usage{}

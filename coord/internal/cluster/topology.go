@@ -203,7 +203,7 @@ func (c *Cluster) CheckRing(ctx context.Context) error {
 	defer cancel()
 	var newer atomic.Uint64
 	AskEach(v.AllPeers(), func(p *Peer) (any, error) {
-		if who, err := p.Replica.Describe(asking); err == nil && who.Epoch > v.Topology.Epoch {
+		if who, err := coord.Describe(asking, p.Replica); err == nil && who.Epoch > v.Topology.Epoch {
 			newer.Store(who.Epoch)
 			cancel()
 		}

@@ -201,8 +201,7 @@ func tell(ctx context.Context, peers []*cluster.Peer, req coord.EraseRequest) (l
 func ask(ctx context.Context, p *cluster.Peer, req coord.EraseRequest) (coord.EraseResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
-	req.Generation = p.Disk.Generation()
-	return p.Replica.Erase(ctx, req)
+	return cluster.AskAtAnyEpoch(ctx, p, req)
 }
 
 // compactNode keeps a node compacting until it has nothing left. The settled time identifies the compaction.

@@ -110,13 +110,13 @@ func (c *collection) plan(ctx context.Context, from ring.Token) ([]cluster.Repli
 func (c *collection) collectRange(ctx context.Context, r *cluster.ReplicaRange) error {
 	options := &c.collector.options
 	req := coord.GarbageRequest{
-		Epoch: c.view.Topology.Epoch, Span: r.Span, Limit: cluster.ScanPage,
+		Span: r.Span, Limit: cluster.ScanPage,
 		DeadFor: options.TombstoneGrace, ReceiptTTL: options.Receipts.TTL,
 	}
 	for {
 		began := time.Now()
 		responses := c.scan(ctx, r.Replicas, req)
-		if c.cluster.View().Topology.Epoch != req.Epoch {
+		if c.cluster.View().Topology.Epoch != c.view.Topology.Epoch {
 			return errRingChanges
 		}
 		next, err := c.collectPage(ctx, r.Replicas, responses)
@@ -142,7 +142,7 @@ func (c *collection) scan(
 	}
 
 	began := time.Now()
-	responses, err := cluster.FindGarbage(ctx, replicas, req)
+	responses, err := cluster.ScanAll(ctx, c.view, replicas, cluster.AtLeast(1), req)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
@@ -33,7 +34,7 @@ func (k *Collector) stripOnce(ctx context.Context) error {
 	_, errs := cluster.AskEach(k.cluster.View().AllPeers(), func(p *cluster.Peer) (more bool, err error) {
 		for more = true; more && err == nil; {
 			began := time.Now()
-			more, err = p.Replica.Strip(ctx, before)
+			more, err = cluster.AskAtAnyEpoch(ctx, p, coord.StripRequest{Before: before})
 			if more {
 				backoff.Sleep(ctx, minStripStep-time.Since(began))
 			}

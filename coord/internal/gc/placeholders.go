@@ -97,8 +97,8 @@ func (p *Placeholders) drop(ctx context.Context, noted placeholder) error {
 	}
 
 	// The nodes say what is garbage, because only they know whether a backup may hold an earlier version of the key.
-	responses, _ := cluster.FindGarbage(ctx, replicas, coord.GarbageRequest{
-		Epoch: v.Topology.Epoch, Span: ring.Span{First: token, Last: token},
+	responses, _ := cluster.ScanAll(ctx, v, replicas, cluster.AtLeast(1), coord.GarbageRequest{
+		Span:     ring.Span{First: token, Last: token},
 		Keyspace: tenant.Keyspace, Prefix: noted.key, Limit: 1, DeadFor: p.grace,
 	})
 	found, _ := cluster.MergeScans(responses)

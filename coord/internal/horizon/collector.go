@@ -106,8 +106,7 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	enough := cluster.AtLeast(coord.Majority(min(len(v.Members), len(peers))))
 	responses, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (coord.ForgetResponse, error) {
-			return p.Replica.Forget(ctx, coord.ForgetRequest{
-				Epoch: v.Topology.Epoch, Generation: p.Disk.Generation(),
+			return cluster.Ask(ctx, v, p, coord.ForgetRequest{
 				Raise: raise, Drop: k.promised, Keyspaces: k.droppable[p],
 			})
 		})

@@ -157,7 +157,7 @@ func (d *Detector) probeMajority(ctx context.Context) bool {
 			if p.Replica.Unavailable() != nil {
 				return
 			}
-			if _, err := p.Replica.Describe(ctx); err == nil && responded.Add(1) == need {
+			if _, err := coord.Describe(ctx, p.Replica); err == nil && responded.Add(1) == need {
 				cancel()
 			}
 		})

@@ -229,8 +229,8 @@ func (l *listing) lackingValues(found []cluster.FoundKey, now time.Time) (keys [
 // firstScan returns the scan with which the page begins.
 func (l *listing) firstScan() coord.ListRequest {
 	scan := coord.ListRequest{
-		Epoch: l.view.Topology.Epoch, Keyspace: l.tenant.Keyspace,
-		Prefix: l.Prefix, Limit: l.room, MaxVisited: l.MaxVisited,
+		Keyspace: l.tenant.Keyspace,
+		Prefix:   l.Prefix, Limit: l.room, MaxVisited: l.MaxVisited,
 		Order: coord.ByName, Start: l.Start, End: l.End,
 	}
 	if l.Reverse {

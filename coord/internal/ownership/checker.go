@@ -58,7 +58,7 @@ func (c *Checker) visit(ctx context.Context, n coord.StorageNode) contact {
 		return found
 	}
 	defer replica.Close()
-	who, err := replica.Describe(ctx)
+	who, err := coord.Describe(ctx, replica)
 	if err != nil {
 		return found
 	}

@@ -80,15 +80,9 @@ func askEach(ctx context.Context, v *cluster.View, peers []*cluster.Peer) []coor
 	ctx, cancel := context.WithTimeout(ctx, sweepInterval)
 	defer cancel()
 	reports, _ := cluster.AskEach(peers, func(p *cluster.Peer) (coord.OpenPromises, error) {
-		return ask(ctx, v, p, 0)
+		return cluster.Ask(ctx, v, p, coord.PromisesRequest{})
 	})
 	return reports
-}
-
-func ask(ctx context.Context, v *cluster.View, p *cluster.Peer, refuseFor time.Duration) (coord.OpenPromises, error) {
-	return p.Replica.OpenPromises(ctx, coord.PromisesRequest{
-		Epoch: v.Topology.Epoch, Generation: p.Disk.Generation(), RefuseFor: refuseFor,
-	})
 }
 
 func countIn(reports []coord.OpenPromises) (promises int) {

@@ -96,7 +96,7 @@ func (w *wait) poll(ctx context.Context) ([]coord.OpenPromises, []error) {
 	defer cancel()
 	return cluster.AskEnough(ctx, w.peers, w.responded, protocol.RequestStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (coord.OpenPromises, error) {
-			return ask(ctx, w.view, p, w.refuseFor)
+			return cluster.Ask(ctx, w.view, p, coord.PromisesRequest{RefuseFor: w.refuseFor})
 		})
 }
 

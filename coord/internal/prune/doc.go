@@ -1,7 +1,8 @@
 // Package prune removes from storage nodes the keys of deleted tenants, and the keys that have moved to other nodes.
 //
 // The coordinator decides which tokens of a keyspace must go. The node finds the keys in its index by name, and drops
-// them in short steps (coord.Pruner). Each response names the keyspace with which the walk continues. So a cleanup
+// them in short steps (coord.PruneRequest). Each response names the keyspace with which the walk continues.
+// So a cleanup
 // is one pass over the index, whatever the number of tenants. The nodes work side by side.
 //
 // The invariant: a key is dropped only if its tenant's deletion is recorded, or if the node is none of the key's

@@ -49,7 +49,7 @@ func (w *walk) announceDeletion(ctx context.Context, keyspace string) error {
 		return fmt.Errorf("the deletion of keyspace %q is not recorded", keyspace)
 	}
 
-	_, err = w.peer.Replica.Catalog(ctx, coord.CatalogRequest{
+	_, err = cluster.Ask(ctx, w.view, w.peer, coord.CatalogRequest{
 		NodeID: w.peer.Node.ID, UUID: w.peer.Node.UUID, Stamp: w.owners.stamp,
 		Tenants: []coord.TenantRecord{record}, From: record.ID, Limit: 1,
 	})

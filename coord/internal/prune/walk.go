@@ -142,13 +142,12 @@ func (w *walk) step(ctx context.Context) (coord.PruneResponse, error) {
 
 func (w *walk) send(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
 	req.Topology = w.owners.stamp
-	req.Generation = w.peer.Disk.Generation()
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	// AskEnough remembers a silent node as lagging, so that other background work does not wait for it.
 	responses, errs := cluster.AskEnough(ctx, []*cluster.Peer{w.peer}, cluster.AtLeast(1),
 		protocol.MaintenanceStragglerWait, func(ctx context.Context, p *cluster.Peer) (coord.PruneResponse, error) {
-			return p.Replica.Prune(ctx, req)
+			return cluster.Ask(ctx, w.view, p, req)
 		})
 	return responses[0], errs[0]
 }
@@ -187,8 +186,7 @@ func (w *walk) walkRecords(ctx context.Context) error {
 
 // scan reads a page of records. It fails with errRestarted if the node has restarted since an earlier page.
 func (w *walk) scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	req.Epoch = w.view.Topology.Epoch
-	responses, err := cluster.ScanAll(ctx, []*cluster.Peer{w.peer}, cluster.AtLeast(1), req)
+	responses, err := cluster.ScanAll(ctx, w.view, []*cluster.Peer{w.peer}, cluster.AtLeast(1), req)
 	if err != nil {
 		return coord.ScanPage{}, err
 	}
@@ -205,7 +203,7 @@ func (w *walk) scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage,
 func (w *walk) checkSameRun(ctx context.Context) error {
 	incarnations, errs := cluster.AskInBackground(ctx, []*cluster.Peer{w.peer}, cluster.AtLeast(1),
 		func(ctx context.Context, p *cluster.Peer) (uint64, error) {
-			return p.Replica.Incarnation(ctx, w.view.Topology.Epoch, p.Disk.Generation())
+			return cluster.Ask(ctx, w.view, p, coord.IncarnationRequest{})
 		})
 	if errs[0] != nil {
 		return fmt.Errorf("ask storage node %s whether it has restarted: %w", w.peer.Node.ID, errs[0])

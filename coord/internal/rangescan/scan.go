@@ -154,8 +154,8 @@ func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since
 	for _, r := range ranges {
 		scanned = cluster.Union(scanned, x.Cluster.ScanForClient(view, t, r.CommonPrefix()).Nodes)
 	}
-	end := func(ctx context.Context, p *cluster.Peer) (struct{}, error) {
-		return struct{}{}, p.Replica.EndClaims(ctx, t.Keyspace, since)
+	end := func(ctx context.Context, p *cluster.Peer) (coord.Done, error) {
+		return cluster.Ask(ctx, view, p, coord.EndClaimsRequest{Keyspace: t.Keyspace, Transaction: since})
 	}
 	cluster.AskInBackground(ctx, scanned, cluster.AtLeast(0), end)
 }
@@ -190,7 +190,6 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 	if err != nil {
 		return nil, err
 	}
-	page.Epoch = view.Topology.Epoch
 	page.Keyspace = tenant.Keyspace
 	if s.Previous == nil {
 		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)

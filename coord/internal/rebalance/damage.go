@@ -109,8 +109,12 @@ func (r *Rebalancer) supplied(
 		})
 		enough := fences(s.m, s)
 		req := coord.ScanRequest{Span: s.Span, Limit: cluster.ScanPage}
+		// The scan only shows that the disks are readable, and the ring of its spans may be no more than a plan.
+		scan := func(ctx context.Context, p *cluster.Peer) (coord.ScanPage, error) {
+			return cluster.AskAtAnyEpoch(ctx, p, req)
+		}
 		for more := true; more; more = req.After != nil {
-			responses, failure := cluster.ScanAll(ctx, sources, enough, req)
+			responses, failure := cluster.ScanEach(ctx, sources, enough, scan)
 			if err := s.fenced(cluster.Among(cluster.Responders(responses))); err != nil {
 				return errors.Join(err, failure)
 			}
@@ -137,8 +141,8 @@ func (r *Rebalancer) discard(ctx context.Context, v *cluster.View) error {
 		}
 		bounded, cancel := context.WithTimeout(ctx, discardTimeout)
 		defer cancel()
-		_, errs := cluster.AskEach(peers, func(p *cluster.Peer) (struct{}, error) {
-			return struct{}{}, p.Replica.Discard(bounded, v.Topology.Epoch, m.Damaged[p.Node.ID])
+		_, errs := cluster.AskEach(peers, func(p *cluster.Peer) (coord.Done, error) {
+			return cluster.Ask(bounded, v, p, coord.DiscardRequest{Spans: m.Damaged[p.Node.ID]})
 		})
 		err = errors.Join(errs...)
 	}

@@ -21,7 +21,7 @@ type markTable [1 << coord.RangeBits]int64
 // the new replicas stores the highest mark before the migration ends. A tombstone that the marks do not cover yet
 // is still held by the nodes that were asked. No tombstone is dropped during a migration, so the tombstone is copied.
 //
-// The horizon (see coord.Forgetter) moves with the same quorums, but apart, because it concerns only stamped keys.
+// The horizon (see coord.ForgetRequest) moves with the same quorums, but apart, because it concerns only stamped keys.
 
 // nodeMarks has the low-water marks that a node holds or must store: the timestamp that new versions in each range
 // must exceed (coord.LowWaterMark).
@@ -159,7 +159,7 @@ func (cp *streaming) raiseMarks(
 	defer cancel()
 	held, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
 		func(ctx context.Context, p *cluster.Peer) (nodeMarks, error) {
-			return raises[p].send(ctx, p, cp.v.Topology.Epoch)
+			return raises[p].send(ctx, cp.v, p)
 		})
 	responses = marksByNode{}
 	for i, p := range peers {
@@ -172,13 +172,11 @@ func (cp *streaming) raiseMarks(
 	return responses, failure
 }
 
-func (r nodeMarks) send(ctx context.Context, p *cluster.Peer, epoch uint64) (nodeMarks, error) {
-	node := p.Replica
-	generation := p.Disk.Generation()
-	marks, err := node.Floors(ctx, epoch, generation, r.marks)
+func (r nodeMarks) send(ctx context.Context, v *cluster.View, p *cluster.Peer) (nodeMarks, error) {
+	marks, err := cluster.Ask(ctx, v, p, coord.LowWaterMarksRequest{Raise: r.marks})
 	var held coord.ForgetResponse
 	if err == nil {
-		held, err = node.Forget(ctx, coord.ForgetRequest{Epoch: epoch, Generation: generation, Raise: r.horizon})
+		held, err = cluster.Ask(ctx, v, p, coord.ForgetRequest{Raise: r.horizon})
 	}
 	return nodeMarks{marks, held.Horizon}, err
 }

@@ -130,7 +130,7 @@ func (r *Rebalancer) clearDisk(ctx context.Context, v *cluster.View, next *coord
 	if err != nil {
 		return false, fmt.Errorf("clear the older disk of storage node %s: %w", next.Node, err)
 	}
-	return v.Peers[next.Node].Replica.Clear(ctx, next.Older, next.Joining.UUID)
+	return cluster.Ask(ctx, v, v.Peers[next.Node], coord.ClearRequest{Below: next.Older, UUID: next.Joining.UUID})
 }
 
 // AcceptOlder lets nodes count towards quorums again that run on an outdated copy of a disk, although the copy may
@@ -178,7 +178,8 @@ func (r *Rebalancer) AcceptOlder(ctx context.Context, ids []string) (accepted []
 
 	// A counter above the recorded one gives the disk its vote back, and makes every other copy of it outdated.
 	for p, generation := range generations {
-		if _, err := p.Replica.Advance(ctx, generation, p.Disk.Generation()+1); err != nil {
+		raise := coord.RaiseGenerationRequest{Known: generation, AtLeast: p.Disk.Generation() + 1}
+		if _, err := cluster.Ask(ctx, v, p, raise); err != nil {
 			return nil, fmt.Errorf("accept the disk of storage node %s: %w", p.Node.ID, err)
 		}
 		if _, err := p.Describe(ctx); err != nil {

@@ -21,11 +21,11 @@ type sources struct {
 
 // scan returns the merged page of all replicas of a span, and the position after which the scan continues.
 func (c *sources) scan(
-	ctx context.Context, s *rangeMove, req coord.ScanRequest,
+	ctx context.Context, v *cluster.View, s *rangeMove, req coord.ScanRequest,
 ) (found []cluster.FoundKey, next *coord.Position, err error) {
 	gaining := slices.DeleteFunc(s.asked(), cluster.Among(s.old))
 	old := slices.DeleteFunc(s.asked(), cluster.Among(gaining))
-	responses, err := c.scanOld(ctx, s, old, req)
+	responses, err := c.scanOld(ctx, v, s, old, req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -38,7 +38,7 @@ func (c *sources) scan(
 		}
 	}
 	req.ValueFilter = coord.NoValues
-	more, _ := cluster.ScanAll(ctx, gaining, fences(s.m), req) // A node that fails is offered all keys.
+	more, _ := cluster.ScanAll(ctx, v, gaining, fences(s.m), req) // A node that fails is offered all keys.
 
 	found, next = cluster.MergeScans(append(responses, more...))
 	return found, next, ctx.Err()
@@ -46,7 +46,7 @@ func (c *sources) scan(
 
 // scanOld returns the pages of enough old replicas to fence the span.
 func (c *sources) scanOld(
-	ctx context.Context, s *rangeMove, old []*cluster.Peer, req coord.ScanRequest,
+	ctx context.Context, v *cluster.View, s *rangeMove, old []*cluster.Peer, req coord.ScanRequest,
 ) ([]cluster.ScanResponse, error) {
 	source := c.choose(s)
 	ask := func(ctx context.Context, p *cluster.Peer) (coord.ScanPage, error) {
@@ -54,7 +54,7 @@ func (c *sources) scanOld(
 		if p != source {
 			own.ValueFilter = coord.NoValues
 		}
-		return p.Scan(ctx, own)
+		return cluster.Ask(ctx, v, p, own)
 	}
 	responses, failure := cluster.ScanEach(ctx, old, fences(s.m, *s), ask)
 	responded := cluster.Among(cluster.Responders(responses))
@@ -71,7 +71,7 @@ func (c *sources) scanOld(
 		return responses, nil
 	}
 
-	again, err := cluster.ScanAll(ctx, []*cluster.Peer{other}, cluster.AtLeast(1), req)
+	again, err := cluster.ScanAll(ctx, v, []*cluster.Peer{other}, cluster.AtLeast(1), req)
 	if err != nil {
 		c.noteFailure(other)
 		return responses, ctx.Err() // Quorum reads will find the values.

@@ -132,13 +132,13 @@ func (cp *streaming) prepare(ctx context.Context) (err error) {
 // page copies the next keys of a span, and returns the position after which the copy continues, or nil at the end.
 func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Position) (*coord.Position, error) {
 	req := coord.ScanRequest{
-		Epoch: cp.v.Topology.Epoch, Span: s.Span, Keyspace: cp.keyspace, After: after,
+		Span: s.Span, Keyspace: cp.keyspace, After: after,
 		Limit: cluster.ScanPage, ValueBytes: cluster.ScanValueBytes,
 	}
 	// The offerer notes the targets' clocks before the scan, so that they reject a version that was read too long ago.
 	// Its tombstone could have been collected since.
 	offerer := cluster.NewOfferer(cp.v, s.new)
-	found, next, err := cp.sources.scan(ctx, s, req)
+	found, next, err := cp.sources.scan(ctx, cp.v, s, req)
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 
 	if len(keys) > 0 { // Unlike a direct write, a quorum read may succeed without the target.
 		for p, lacked := range owed {
-			if err := checkStored(ctx, p, req, lacked); err != nil {
+			if err := checkStored(ctx, cp.v, p, req, lacked); err != nil {
 				return nil, err
 			}
 		}

@@ -79,11 +79,13 @@ func checkTargets(ctx context.Context, peers []*cluster.Peer) error {
 
 // checkStored returns a *targetError unless p has the newest version of each key, or a higher version.
 // The keys were found by the scan req, and are in its order.
-func checkStored(ctx context.Context, p *cluster.Peer, req coord.ScanRequest, keys []*cluster.FoundKey) error {
+func checkStored(
+	ctx context.Context, v *cluster.View, p *cluster.Peer, req coord.ScanRequest, keys []*cluster.FoundKey,
+) error {
 	req.ValueBytes = 0
 	for len(keys) > 0 {
 		req.Span.Last = keys[len(keys)-1].Token // The node need not search the rest of the span.
-		responses, err := cluster.ScanAll(ctx, []*cluster.Peer{p}, cluster.AtLeast(1), req)
+		responses, err := cluster.ScanAll(ctx, v, []*cluster.Peer{p}, cluster.AtLeast(1), req)
 		if err != nil {
 			return &targetError{p.Node.ID, err}
 		}

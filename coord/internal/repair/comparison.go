@@ -144,7 +144,7 @@ func (p *comparison) differing(ctx context.Context, parts []cluster.ReplicaRange
 
 // scanOf returns the request for the first page of a tenant's keys in a range.
 func (p *comparison) scanOf(s cluster.ReplicaRange, t *coord.Tenant) coord.ScanRequest {
-	return coord.ScanRequest{Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, Limit: cluster.ScanPage}
+	return coord.ScanRequest{Span: s.Span, Keyspace: t.Keyspace, Limit: cluster.ScanPage}
 }
 
 // reconcile runs a scan on all replicas of a range, and repairs the keys whose versions differ.
@@ -160,7 +160,7 @@ func (p *comparison) reconcile(
 
 		// The offerer notes the replicas' clocks before the scan, by which they judge the age of what was read.
 		offerer := cluster.NewOfferer(p.v, s.Replicas)
-		responses, failure := cluster.ScanAll(ctx, s.Replicas, cluster.AtLeast(1), req)
+		responses, failure := cluster.ScanAll(ctx, p.v, s.Replicas, cluster.AtLeast(1), req)
 		for _, replica := range cluster.Without(s.Replicas, cluster.Responders(responses)) {
 			p.silent[replica] = true
 		}

@@ -66,12 +66,10 @@ func (p *comparison) bisect(ctx context.Context, s cluster.ReplicaRange, t *coor
 func (p *comparison) findSuspects(
 	ctx context.Context, s cluster.ReplicaRange, t *coord.Tenant,
 ) (suspects []coord.JournalEntry, ok bool) {
-	req := coord.JournalRequest{
-		Epoch: p.v.Topology.Epoch, Span: s.Span, Keyspace: t.Keyspace, Limit: coord.MaxScanPage,
-	}
+	req := coord.JournalRequest{Span: s.Span, Keyspace: t.Keyspace, Limit: coord.MaxScanPage}
 	journals, errs := cluster.AskInBackground(ctx, s.Replicas, cluster.AtLeast(1),
 		func(ctx context.Context, replica *cluster.Peer) ([]coord.JournalEntry, error) {
-			return replica.Journal(ctx, req)
+			return cluster.Ask(ctx, p.v, replica, req)
 		})
 	if errors.Join(errs...) != nil {
 		return nil, false

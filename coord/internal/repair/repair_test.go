@@ -25,13 +25,15 @@ func (summed) Unavailable() error { return nil }
 
 func (summed) Heartbeat() coord.Heartbeat { return coord.Heartbeat{} }
 
-func (r summed) Checksums(_ context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	return []coord.SpanChecksums{{{Keyspace: req.Keyspace, Keys: 1, Checksum: r.sum}}}, r.silent
-}
-
-func (r summed) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	r.listed.Add(1)
-	return coord.ScanPage{}, nil
+func (r summed) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.ChecksumRequest:
+		return []coord.SpanChecksums{{{Keyspace: req.Keyspace, Keys: 1, Checksum: r.sum}}}, r.silent
+	case coord.ScanRequest:
+		r.listed.Add(1)
+		return coord.ScanPage{}, nil
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 // Replicas that receive the same writes differ for a moment. Their keys are
@@ -68,30 +70,30 @@ type crowded struct {
 	parts    *atomic.Int64 // parts counts the requests for checksums of less than the whole range.
 }
 
-func (r crowded) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	if req.Spans[0] != ring.Everything() {
-		r.parts.Add(1)
-	}
-	if r.repaired.Load() {
-		r.sum = 0
-	}
-	return r.summed.Checksums(ctx, req)
-}
-
-func (r crowded) Journal(_ context.Context, req coord.JournalRequest) (entries []coord.JournalEntry, _ error) {
-	for _, e := range r.journal {
-		if req.Span.Contains(e.Token) && len(entries) < req.Limit {
-			entries = append(entries, e)
+func (r crowded) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.ChecksumRequest:
+		if req.Spans[0] != ring.Everything() {
+			r.parts.Add(1)
 		}
+		if r.repaired.Load() {
+			r.sum = 0
+		}
+	case coord.JournalRequest:
+		var entries []coord.JournalEntry
+		for _, e := range r.journal {
+			if req.Span.Contains(e.Token) && len(entries) < req.Limit {
+				entries = append(entries, e)
+			}
+		}
+		return entries, nil
+	case coord.ScanRequest:
+		if len(r.journal) > 0 && slices.Contains(req.Tokens, r.journal[len(r.journal)-1].Token) {
+			r.repaired.Store(true)
+		}
+		return coord.ScanPage{}, nil
 	}
-	return entries, nil
-}
-
-func (r crowded) Scan(_ context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if len(r.journal) > 0 && slices.Contains(req.Tokens, r.journal[len(r.journal)-1].Token) {
-		r.repaired.Store(true)
-	}
-	return coord.ScanPage{}, nil
+	return r.summed.Ask(ctx, h, req)
 }
 
 // A node has the checksum of a range in memory, but may have to read the records for that of a part.

@@ -26,8 +26,11 @@ type emptyReplica struct{ coord.Replica }
 
 func (emptyReplica) Heartbeat() coord.Heartbeat { return coord.Heartbeat{Incarnation: 1} }
 func (emptyReplica) Do(call *coord.Call)        { call.Finish(nil) }
-func (emptyReplica) Describe(context.Context) (coord.NodeDescription, error) {
-	return coord.NodeDescription{}, nil
+func (r emptyReplica) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.DescribeRequest); ok {
+		return coord.NodeDescription{}, nil
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 // site has the nodes n1 to n3, and coordinators that reach them over the real protocol.

@@ -71,9 +71,12 @@ type refusesBases struct {
 	lineage coord.Lineage
 }
 
-func (r refusesBases) Release(ctx context.Context, id coord.SnapshotID, m coord.NodeMark) (coord.Delta, error) {
-	_, err := r.Replica.Release(ctx, id, m)
-	return coord.Delta{Lineage: r.lineage}, err
+func (r refusesBases) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ReleaseRequest); ok {
+		_, err := r.Replica.Ask(ctx, h, req)
+		return coord.Delta{Lineage: r.lineage}, err
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 func TestBackup_UnconfirmedEarlierBaseIsNotUsed(t *testing.T) {

@@ -105,31 +105,30 @@ type delayedHold struct {
 	pending *coord.HoldRequest
 }
 
-func (d *delayedHold) Hold(ctx context.Context, req coord.HoldRequest) (coord.Moment, error) {
-	if d.delayed {
-		return d.Replica.Hold(ctx, req)
-	}
-	d.delayed = true
-	if d.givenUp {
-		<-ctx.Done()
-		d.pending = &req
-		return coord.Moment{}, coord.ErrReplicaUnavailable
-	}
-	time.Sleep(d.by)
-	return d.Replica.Hold(context.WithoutCancel(ctx), req)
-}
-
-func (d *delayedHold) Release(
-	ctx context.Context, id coord.SnapshotID, base coord.NodeMark,
-) (coord.Delta, error) {
-	if req := d.pending; req != nil {
-		d.pending = nil
+func (d *delayedHold) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.HoldRequest:
+		if d.delayed {
+			return d.Replica.Ask(ctx, h, req)
+		}
+		d.delayed = true
+		if d.givenUp {
+			<-ctx.Done()
+			d.pending = &req
+			return nil, coord.ErrReplicaUnavailable
+		}
 		time.Sleep(d.by)
-		if _, err := d.Replica.Hold(ctx, *req); err != nil {
-			return coord.Delta{}, err
+		return d.Replica.Ask(context.WithoutCancel(ctx), h, req)
+	case coord.ReleaseRequest:
+		if req := d.pending; req != nil {
+			d.pending = nil
+			time.Sleep(d.by)
+			if _, err := d.Replica.Ask(ctx, h, *req); err != nil {
+				return nil, err
+			}
 		}
 	}
-	return d.Replica.Release(ctx, id, base)
+	return d.Replica.Ask(ctx, h, req)
 }
 
 // delayHold delays the first hold of n2.
@@ -451,23 +450,13 @@ type unreadable struct {
 	listed, read string
 }
 
-func (u unreadable) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	return u.spoil(u.Replica.List(ctx, req))
-}
-
-func (u unreadable) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
-	return u.spoil(u.Replica.ExportSnapshot(ctx, req))
-}
-
-func (u unreadable) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	return u.spoil(u.Replica.Scan(ctx, req))
-}
-
-func (u unreadable) spoil(page coord.ScanPage, err error) (coord.ScanPage, error) {
+func (u unreadable) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	resp, err := u.Replica.Ask(ctx, h, req)
+	page, _ := resp.(coord.ScanPage)
 	if slices.ContainsFunc(page.Items, func(item coord.ScanItem) bool { return item.Position.Key == u.listed }) {
-		return coord.ScanPage{}, coord.ErrCorrupt
+		return nil, coord.ErrCorrupt
 	}
-	return page, err
+	return resp, err
 }
 
 func (u unreadable) Do(call *coord.Call) {

@@ -293,15 +293,17 @@ func TestCatalog_RestorationKeepsAQueuedMigration(t *testing.T) {
 // lateCatalog is a node that is slow to respond about its catalog, and misses new topologies.
 type lateCatalog struct{ coord.Replica }
 
-func (l lateCatalog) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
-	time.Sleep(900 * time.Millisecond)
-	return l.Replica.CatalogSummary(context.WithoutCancel(ctx))
-}
-
-func (l lateCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	time.Sleep(900 * time.Millisecond)
-	req.Topology = nil
-	return l.Replica.Catalog(context.WithoutCancel(ctx), req)
+func (l lateCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.CatalogSummaryRequest:
+		time.Sleep(900 * time.Millisecond)
+		return l.Replica.Ask(context.WithoutCancel(ctx), h, req)
+	case coord.CatalogRequest:
+		time.Sleep(900 * time.Millisecond)
+		req.Topology = nil
+		return l.Replica.Ask(context.WithoutCancel(ctx), h, req)
+	}
+	return l.Replica.Ask(ctx, h, req)
 }
 
 // The slow node reports an epoch that was issued after a round began.
@@ -592,12 +594,12 @@ func TestCatalog_EverythingRestartsDuringALongOutage(t *testing.T) {
 // withoutCatalog is a node that serves keys, but does not store the catalog.
 type withoutCatalog struct{ coord.Replica }
 
-func (withoutCatalog) CatalogSummary(context.Context) (coord.CatalogSummary, error) {
-	return coord.CatalogSummary{}, coord.ErrReplicaUnavailable
-}
-
-func (withoutCatalog) Catalog(context.Context, coord.CatalogRequest) (coord.CatalogResponse, error) {
-	return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
+func (r withoutCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req.(type) {
+	case coord.CatalogSummaryRequest, coord.CatalogRequest:
+		return nil, coord.ErrReplicaUnavailable
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 // Only the store and n1 learn of the new generations, and of the deletion of a tenant.

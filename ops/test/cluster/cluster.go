@@ -75,7 +75,8 @@ type Config struct {
 	BadgerOnDisk bool
 	// Stamps keeps tombstones long enough for stamped idempotency keys, which the workloads then use too.
 	Stamps bool
-	// Combined gives c1 the clock of n1, c2 that of n2, and so on, as in processes that have both roles.
+	// Combined makes n1 the own node of c1, n2 that of c2, and so on, as in processes that have both roles. The two
+	// share a clock, and their messages overtake all others.
 	Combined bool
 	// Options changes the options of a coordinator before each of its starts.
 	Options func(*engine.Options)

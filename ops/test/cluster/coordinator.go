@@ -19,6 +19,8 @@ type Coordinator struct {
 	// Metadata is the route to the metadata store, and Idempotency the
 	// route to the idempotency store.
 	Metadata, Idempotency *Route
+	// OwnNode is the storage node on the same machine, or nil (see Config.Combined).
+	OwnNode *Node
 
 	cluster *Cluster
 	options func(*engine.Options)
@@ -40,7 +42,9 @@ func (c *Cluster) AddCoordinator(options func(*engine.Options)) *Coordinator {
 	co := c.SpareCoordinator(fmt.Sprint("c", len(c.Coordinators)+1))
 	co.options = options
 	if c.config.Combined {
-		co.clock = &c.Nodes()[len(c.Coordinators)].clock
+		co.OwnNode = c.Nodes()[len(c.Coordinators)]
+		co.clock = &co.OwnNode.clock
+		co.Route(co.OwnNode).inProcess = true
 	}
 	c.Coordinators = append(c.Coordinators, co)
 	co.Start()

@@ -60,9 +60,15 @@ func (d *disk) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 	return vfs.DiskUsage{AvailBytes: uint64(max(size.room-own, 0)), UsedBytes: uint64(size.others + own)}, err
 }
 
-// access is how a call from the network uses the disk.
-type access struct {
-	everything bool // The call may read any key, and so waits for a stalled disk.
+// waitsForSyncs reports whether a request may read any key, and so waits for a stalled disk.
+func waitsForSyncs(req coord.NodeRequest) bool {
+	switch req.(type) {
+	case coord.ScanRequest, coord.ListRequest, coord.ClaimRangeRequest, coord.EndClaimsRequest, coord.GarbageRequest,
+		coord.JournalRequest, coord.IncarnationRequest, coord.ChecksumRequest, coord.ChangesRequest,
+		coord.StripRequest, coord.ClearRequest, coord.DiscardRequest:
+		return true
+	}
+	return false
 }
 
 func (d *disk) stall() (changed bool) {

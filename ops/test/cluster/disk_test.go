@@ -227,8 +227,8 @@ func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
 func TestNode_StallCoversQueuedWrites(t *testing.T) {
 	stories := map[string]func(c *cluster.Cluster, n *cluster.Node, write func()){
 		"behind a backup": func(c *cluster.Cluster, n *cluster.Node, write func()) {
-			_, err := n.Store().Hold(c.Context(), coord.HoldRequest{
-				Snapshot: 1, Limit: time.Second, Epoch: c.Topology().Epoch,
+			_, err := coord.Ask(c.Context(), n.Store(), coord.Header{Epoch: c.Topology().Epoch}, coord.HoldRequest{
+				Snapshot: 1, Limit: time.Second,
 			})
 			c.Must(err)
 			write()
@@ -275,11 +275,14 @@ type restartsWhenCleared struct {
 	cleared chan struct{}
 }
 
-func (r restartsWhenCleared) Clear(ctx context.Context, below uint64, uuid string) (bool, error) {
-	_, err := r.Replica.Clear(ctx, below, uuid)
-	close(r.cleared)
-	<-ctx.Done()
-	return false, errors.Join(err, ctx.Err())
+func (r restartsWhenCleared) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ClearRequest); ok {
+		_, err := r.Replica.Ask(ctx, h, req)
+		close(r.cleared)
+		<-ctx.Done()
+		return nil, errors.Join(err, ctx.Err())
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 func TestNode_ClearedDiskIsRebuiltAfterARestart(t *testing.T) {
@@ -427,7 +430,8 @@ func nodeState(c *cluster.Cluster, n *cluster.Node) (state coord.NodeState) {
 func unreadableKeys(c *cluster.Cluster, n *cluster.Node, values map[string]string) (keys []string) {
 	for key := range values {
 		token := plainToken(cluster.Tenant, key)
-		_, err := n.Store().Scan(c.Context(), coord.ScanRequest{Span: ring.Span{First: token, Last: token}, Limit: 1})
+		scan := coord.ScanRequest{Span: ring.Span{First: token, Last: token}, Limit: 1}
+		_, err := coord.Ask(c.Context(), n.Store(), coord.Header{}, scan)
 		if errors.Is(err, coord.ErrCorrupt) {
 			keys = append(keys, key)
 		}
@@ -442,10 +446,12 @@ type failsAfterDiscard struct {
 	done   *atomic.Bool
 }
 
-func (f failsAfterDiscard) Discard(ctx context.Context, epoch uint64, spans []ring.Span) error {
-	defer f.done.Store(true)
-	f.source.Intercept(cluster.OnlyCatalog{Replica: f.source.Store()})
-	return f.Replica.Discard(ctx, epoch, spans)
+func (f failsAfterDiscard) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.DiscardRequest); ok {
+		defer f.done.Store(true)
+		f.source.Intercept(cluster.OnlyCatalog{Replica: f.source.Store()})
+	}
+	return f.Replica.Ask(ctx, h, req)
 }
 
 // Only n1 and n2 have the newest values, so a range that n1 has deleted must not outvote n2.

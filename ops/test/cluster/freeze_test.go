@@ -265,20 +265,15 @@ type swallowsCatalog struct {
 	until time.Time
 }
 
-func (n swallowsCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	if time.Now().Before(n.until) {
-		<-ctx.Done()
-		return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
+func (n swallowsCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req.(type) {
+	case coord.CatalogRequest, coord.CatalogSummaryRequest:
+		if time.Now().Before(n.until) {
+			<-ctx.Done()
+			return nil, coord.ErrReplicaUnavailable
+		}
 	}
-	return n.Replica.Catalog(ctx, req)
-}
-
-func (n swallowsCatalog) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
-	if time.Now().Before(n.until) {
-		<-ctx.Done()
-		return coord.CatalogSummary{}, coord.ErrReplicaUnavailable
-	}
-	return n.Replica.CatalogSummary(ctx)
+	return n.Replica.Ask(ctx, h, req)
 }
 
 // A write after a cut may join a check that began during the cut, and is about to fail.

@@ -226,7 +226,7 @@ var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		c.Must(putFor(c, key, value, time.Hour-time.Duration(i)*time.Second*10))
 		expires := n.Head(key).Expires
 		n.SetSkew(time.Hour)
-		_, err := n.Store().Strip(c.Context(), expires+1)
+		_, err := coord.Ask(c.Context(), n.Store(), coord.Header{}, coord.StripRequest{Before: expires + 1})
 		n.SetSkew(0)
 		c.Must(err)
 		expect(c, key+" is stripped", n.Head(key).Stripped, true)
@@ -360,11 +360,11 @@ func TestGC_EndedLeasesAreCollected(t *testing.T) {
 // outdatedScans lists every lease as ended, like a scan from before its renewal.
 type outdatedScans struct{ coord.Replica }
 
-func (r outdatedScans) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
-	return r.Scan(ctx, coord.ScanRequest{
-		Epoch: req.Epoch, Generation: req.Generation, Span: req.Span, Keyspace: req.Keyspace,
-		After: req.After, Limit: req.Limit,
-	})
+func (r outdatedScans) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if g, ok := req.(coord.GarbageRequest); ok {
+		req = coord.ScanRequest{Span: g.Span, Keyspace: g.Keyspace, After: g.After, Limit: g.Limit}
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 var renewedLeaseIsKept = scenario{cluster.Config{}, func(c *cluster.Cluster) {

@@ -13,17 +13,17 @@ import (
 // WithoutIndex is a wrapper for Intercept that responds like a node whose index by name is never complete.
 type WithoutIndex struct{ coord.Replica }
 
-// List fails unless it is by token.
-func (r WithoutIndex) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	if req.Order != coord.ByToken {
-		return coord.ScanPage{}, coord.ErrIndexIncomplete
+// Ask fails the listings by name.
+func (r WithoutIndex) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.ListRequest:
+		if req.Order != coord.ByToken {
+			return nil, coord.ErrIndexIncomplete
+		}
+	case coord.ClaimRangeRequest:
+		return nil, coord.ErrIndexIncomplete
 	}
-	return r.Replica.List(ctx, req)
-}
-
-// ClaimRange always fails.
-func (WithoutIndex) ClaimRange(context.Context, coord.ListRequest, coord.Claim) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrIndexIncomplete
+	return r.Replica.Ask(ctx, h, req)
 }
 
 type onlyErrors struct{ lsm.Logger }

@@ -147,10 +147,13 @@ type described struct {
 	change func(*coord.NodeDescription)
 }
 
-func (d described) Describe(ctx context.Context) (coord.NodeDescription, error) {
-	who, err := d.Replica.Describe(ctx)
-	d.change(&who)
-	return who, err
+func (d described) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.DescribeRequest); ok {
+		who, err := coord.Ask(ctx, d.Replica, h, req)
+		d.change(&who)
+		return who, err
+	}
+	return d.Replica.Ask(ctx, h, req)
 }
 
 func TestEngine_FullAndDamagedDisksLackVotes(t *testing.T) {

@@ -119,23 +119,25 @@ func TestBackup_BackupsAndRepairsReadWhatHasChanged(t *testing.T) {
 // withoutJournal scans like a node that rebuilds its index by keyspace.
 type withoutJournal struct{ coord.Replica }
 
-func (withoutJournal) Journal(context.Context, coord.JournalRequest) ([]coord.JournalEntry, error) {
-	return nil, coord.ErrIndexIncomplete
-}
-
-func (r withoutJournal) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	req.Tokens = nil
-	return r.Replica.Scan(ctx, req)
+func (r withoutJournal) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.JournalRequest:
+		return nil, coord.ErrIndexIncomplete
+	case coord.ScanRequest:
+		req.Tokens = nil
+		return r.Replica.Ask(ctx, h, req)
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 // crowdedJournal is a node whose journal does not fit into one response, unless the span is narrow.
 type crowdedJournal struct{ coord.Replica }
 
-func (r crowdedJournal) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
-	if req.Span.Last-req.Span.First > 1<<60 {
+func (r crowdedJournal) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.JournalRequest); ok && req.Span.Last-req.Span.First > 1<<60 {
 		return make([]coord.JournalEntry, req.Limit), nil
 	}
-	return r.Replica.Journal(ctx, req)
+	return r.Replica.Ask(ctx, h, req)
 }
 
 func TestRepair_DoesNotDependOnJournals(t *testing.T) {
@@ -180,9 +182,11 @@ type firstSpan struct {
 	span atomic.Pointer[ring.Span]
 }
 
-func (r *firstSpan) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	r.span.CompareAndSwap(nil, &req.Spans[0])
-	return r.Replica.Checksums(ctx, req)
+func (r *firstSpan) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ChecksumRequest); ok {
+		r.span.CompareAndSwap(nil, &req.Spans[0])
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 func TestRepair_RoundOfRepairContinuesAfterARestart(t *testing.T) {

@@ -28,24 +28,26 @@ type countedNode struct {
 	hook func(context.Context, *coord.ScanRequest) error
 }
 
-func (n countedNode) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	if n.hook != nil {
-		if err := n.hook(ctx, &req); err != nil {
-			return coord.ScanPage{}, err
+func (n countedNode) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.ScanRequest:
+		if n.hook != nil {
+			if err := n.hook(ctx, &req); err != nil {
+				return nil, err
+			}
 		}
+		page, err := coord.Ask(ctx, n.Replica, h, req)
+		n.entries.Add(int64(len(page.Items)))
+		for _, item := range page.Items {
+			n.valueBytes.Add(int64(len(item.Value)))
+		}
+		return page, err
+	case coord.JournalRequest:
+		entries, err := coord.Ask(ctx, n.Replica, h, req)
+		n.entries.Add(int64(len(entries)))
+		return entries, err
 	}
-	page, err := n.Replica.Scan(ctx, req)
-	n.entries.Add(int64(len(page.Items)))
-	for _, item := range page.Items {
-		n.valueBytes.Add(int64(len(item.Value)))
-	}
-	return page, err
-}
-
-func (n countedNode) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
-	entries, err := n.Replica.Journal(ctx, req)
-	n.entries.Add(int64(len(entries)))
-	return entries, err
+	return n.Replica.Ask(ctx, h, req)
 }
 
 func (n countedNode) Do(call *coord.Call) {
@@ -71,9 +73,11 @@ type alwaysAhead struct {
 	write func()
 }
 
-func (n alwaysAhead) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	n.write()
-	return n.Replica.Checksums(ctx, req)
+func (n alwaysAhead) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ChecksumRequest); ok {
+		n.write()
+	}
+	return n.Replica.Ask(ctx, h, req)
 }
 
 func TestRepair_RepairOfABusyPartitionListsLittle(t *testing.T) {
@@ -103,11 +107,11 @@ func TestRepair_RepairOfABusyPartitionListsLittle(t *testing.T) {
 // failsForParts is a node that has the checksums of whole ranges, and fails for the parts of a tenant's range.
 type failsForParts struct{ coord.Replica }
 
-func (n failsForParts) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	if req.Keyspace != "" && len(req.Spans) > 1 {
+func (n failsForParts) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ChecksumRequest); ok && req.Keyspace != "" && len(req.Spans) > 1 {
 		return nil, coord.ErrReplicaUnavailable
 	}
-	return n.Replica.Checksums(ctx, req)
+	return n.Replica.Ask(ctx, h, req)
 }
 
 func TestRepair_IsIncompleteIfAReplicaFailsDuringNarrowing(t *testing.T) {
@@ -192,7 +196,7 @@ func TestRebalance_MigrationTakesEachValueFromOneReplica(t *testing.T) {
 			expect(c, "ranges that differ", repairEverything(c).Differed, 0)
 			req := coord.ScanRequest{Span: ring.Everything(), Limit: keys, ValueBytes: keys * size}
 			var copied scanTraffic
-			_, err := countedNode{inRingOrder(c, "k")[2].Store(), &copied, nil}.Scan(c.Context(), req)
+			_, err := countedNode{inRingOrder(c, "k")[2].Store(), &copied, nil}.Ask(c.Context(), coord.Header{}, req)
 			c.Must(err)
 			expect(c, "bytes of values on the new replica", copied.valueBytes.Load(), keys*size)
 		}}.run)

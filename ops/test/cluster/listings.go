@@ -190,7 +190,7 @@ func (h *history) existence(known map[string]bool, during attempt) map[string]bo
 func (n *Node) CheckIndex() {
 	c := n.cluster
 	c.Until(n.ID+" has its index by name", func() bool { return n.Store().Stats().IndexedByName })
-	page, err := n.Store().List(c.ctx, coord.ListRequest{
+	page, err := coord.Ask(c.ctx, n.Store(), coord.Header{}, coord.ListRequest{
 		Keyspace: Tenant, Order: coord.ByName, Limit: coord.MaxScanPage,
 	})
 	c.Must(err)

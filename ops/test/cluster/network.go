@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/pairdb/coordinator/rpc/storage"
 )
 
 // Reach is the state of a Route.
@@ -24,10 +26,11 @@ const (
 // Route is the network path from a coordinator to a storage node or a store.
 // It is safe for concurrent use.
 type Route struct {
-	cluster  *Cluster
-	from, to string
-	distance atomic.Int64 // distance is added to the latency of each message, in nanoseconds.
-	calls    atomic.Int64
+	cluster   *Cluster
+	from, to  string
+	inProcess bool         // inProcess is set on the route to a coordinator's own node.
+	distance  atomic.Int64 // distance is added to the latency of each message, in nanoseconds.
+	calls     atomic.Int64
 
 	mu      sync.Mutex
 	reach   Reach
@@ -73,7 +76,7 @@ const (
 // carry delays a message, and reports whether it arrives. If the message
 // vanishes, carry returns when ctx ends or the route changes.
 func (r *Route) carry(ctx context.Context, d direction) bool {
-	time.Sleep(r.cluster.network.latency() + time.Duration(r.distance.Load()))
+	time.Sleep(r.latency())
 	if d == response {
 		// A caller gives up on a late response when its time is up, and may then ask elsewhere.
 		if late := r.cluster.network.lateness(); late > 0 {
@@ -94,6 +97,13 @@ func (r *Route) carry(ctx context.Context, d direction) bool {
 	return reach != Rejected
 }
 
+func (r *Route) latency() time.Duration {
+	if r.inProcess {
+		return 10 * time.Microsecond
+	}
+	return r.cluster.network.latency() + time.Duration(r.distance.Load())
+}
+
 // network holds what all routes have in common.
 type network struct {
 	rand    *rand.Rand
@@ -102,6 +112,7 @@ type network struct {
 	delay   atomic.Int64  // nanoseconds
 	late    atomic.Int64  // percent
 	workers *workers
+	wire    storage.Wire
 	// lostReleases is the percentage of SetLostReleases.
 	lostReleases atomic.Int64
 	// stopped is the round for which StopRound waits, or nil.

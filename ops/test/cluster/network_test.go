@@ -97,7 +97,7 @@ func TestHarness_MessagesOfRoundsKeepTheirOrderWithinAnInstant(t *testing.T) {
 					c.Fatalf("got the response to %s, error %v, want that to %s", call.Kind, call.Err, want)
 				}
 			}
-			open, err := node.Store().OpenPromises(c.Context(), coord.PromisesRequest{Epoch: epoch})
+			open, err := coord.Ask(c.Context(), node.Store(), coord.Header{Epoch: epoch}, coord.PromisesRequest{})
 			c.Must(err)
 			if open.Count > 0 {
 				c.Fatalf("the release has overtaken its prepare")

@@ -22,13 +22,14 @@ type Node struct {
 	// Supports are the cluster versions of the build with which it starts next.
 	Supports coord.ClusterVersions
 
-	cluster *Cluster
-	host    string // host is the id, except on a spare machine.
-	beside  *Node  // beside is the node whose host this node shares, or nil.
-	clock   clock
-	files   *vfs.MemFS
-	logs    openLogs
-	running atomic.Pointer[nodeProcess] // nil while the node is down
+	cluster  *Cluster
+	host     string // host is the id, except on a spare machine.
+	beside   *Node  // beside is the node whose host this node shares, or nil.
+	clock    clock
+	maxCalls int // maxCalls limits the waiting calls, unless it is 0.
+	files    *vfs.MemFS
+	logs     openLogs
+	running  atomic.Pointer[nodeProcess] // nil while the node is down
 }
 
 type nodeProcess struct {
@@ -104,7 +105,7 @@ func (n *Node) open() *nodeProcess {
 		ID: n.ID, Dir: "/", FS: d, Sync: true, MemoryBytes: n.cluster.config.MemoryBytes, Wall: n.clock.now,
 		ScrubPeriod:   n.cluster.config.ScrubPeriod,
 		KeyCacheBytes: n.cluster.config.KeyCacheBytes, Supports: n.Supports,
-		CheckInvariants: true, Warn: n.warn,
+		MaxQueuedCalls: n.maxCalls, CheckInvariants: true, Warn: n.warn,
 	})
 	n.cluster.Must(err)
 	return &nodeProcess{process: newProcess(), store: store, disk: d}
@@ -279,54 +280,54 @@ type OnlyCatalog struct{ coord.Replica }
 // Do fails every call.
 func (OnlyCatalog) Do(call *coord.Call) { call.Finish(coord.ErrReplicaUnavailable) }
 
-// Scan always fails.
-func (OnlyCatalog) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+// Ask fails every request for many keys.
+func (r OnlyCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req.(type) {
+	case coord.ScanRequest, coord.ListRequest, coord.ClaimRangeRequest, coord.GarbageRequest,
+		coord.SnapshotRequest, coord.JournalRequest, coord.IncarnationRequest, coord.EndClaimsRequest:
+		return nil, coord.ErrReplicaUnavailable
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
-// List always fails.
-func (OnlyCatalog) List(context.Context, coord.ListRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
-}
-
-// ClaimRange always fails.
-func (OnlyCatalog) ClaimRange(context.Context, coord.ListRequest, coord.Claim) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
-}
-
-// FindGarbage always fails.
-func (OnlyCatalog) FindGarbage(context.Context, coord.GarbageRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
-}
-
-// ExportSnapshot always fails.
-func (OnlyCatalog) ExportSnapshot(context.Context, coord.SnapshotRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
-}
-
-// Journal always fails.
-func (OnlyCatalog) Journal(context.Context, coord.JournalRequest) ([]coord.JournalEntry, error) {
-	return nil, coord.ErrReplicaUnavailable
-}
-
-// Incarnation always fails.
-func (OnlyCatalog) Incarnation(context.Context, uint64, uint64) (uint64, error) {
-	return 0, coord.ErrReplicaUnavailable
-}
-
-// EndClaims always fails.
-func (OnlyCatalog) EndClaims(context.Context, string, coord.Since) error {
-	return coord.ErrReplicaUnavailable
-}
-
-// ListFunc is the type of coord.Lister.List.
+// ListFunc sends a listing to a node.
 type ListFunc = func(context.Context, coord.ListRequest) (coord.ScanPage, error)
 
-// Claiming returns a node's ClaimRange in the form of its List, so that a wrapper can treat both calls alike.
-func Claiming(node coord.Lister, claim coord.Claim) ListFunc {
-	return func(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-		return node.ClaimRange(ctx, req, claim)
+// AroundListings passes a request on to a node. A listing, with or without a claim, goes through around.
+func AroundListings(
+	ctx context.Context, node coord.Asker, h coord.Header, req coord.NodeRequest,
+	around func(ctx context.Context, req coord.ListRequest, send ListFunc) (coord.ScanPage, error),
+) (any, error) {
+	switch req := req.(type) {
+	case coord.ListRequest:
+		return around(ctx, req, func(ctx context.Context, list coord.ListRequest) (coord.ScanPage, error) {
+			return coord.Ask(ctx, node, h, list)
+		})
+	case coord.ClaimRangeRequest:
+		return around(ctx, req.ListRequest, func(ctx context.Context, list coord.ListRequest) (coord.ScanPage, error) {
+			return coord.Ask(ctx, node, h, coord.ClaimRangeRequest{ListRequest: list, Claim: req.Claim})
+		})
 	}
+	return node.Ask(ctx, h, req)
+}
+
+// Override returns a wrapper for Intercept, in which a function serves one type of request.
+func Override[Request coord.Request[Response], Response any](
+	node coord.Replica, serve func(context.Context, coord.Header, Request) (Response, error),
+) coord.Replica {
+	return override[Request, Response]{node, serve}
+}
+
+type override[Request, Response any] struct {
+	coord.Replica
+	serve func(context.Context, coord.Header, Request) (Response, error)
+}
+
+func (o override[Request, _]) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(Request); ok {
+		return o.serve(ctx, h, req)
+	}
+	return o.Replica.Ask(ctx, h, req)
 }
 
 // Contents lists everything that the node holds, including tombstones. The
@@ -340,7 +341,7 @@ func (n *Node) Contents() []coord.ScanItem {
 func (n *Node) scan() (items []coord.ScanItem, err error) {
 	req := coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage}
 	for {
-		page, err := n.Store().Scan(context.Background(), req)
+		page, err := coord.Ask(context.Background(), n.Store(), coord.Header{}, req)
 		items = append(items, page.Items...)
 		req.After = page.Next
 		if err != nil || req.After == nil {

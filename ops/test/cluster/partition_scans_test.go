@@ -69,22 +69,14 @@ func (n scanMeteredNode) Do(call *coord.Call) {
 	n.Replica.Do(call)
 }
 
-func (n scanMeteredNode) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	return n.list(ctx, req, n.Replica.List)
-}
-
-func (n scanMeteredNode) ClaimRange(
-	ctx context.Context, req coord.ListRequest, claim coord.Claim,
-) (coord.ScanPage, error) {
-	return n.list(ctx, req, cluster.Claiming(n.Replica, claim))
-}
-
-func (n scanMeteredNode) EndClaims(ctx context.Context, keyspace string, transaction coord.Since) error {
-	n.meter.mu.Lock()
-	n.meter.costs.asked[n.id] = true
-	n.meter.costs.scans++
-	n.meter.mu.Unlock()
-	return n.Replica.EndClaims(ctx, keyspace, transaction)
+func (n scanMeteredNode) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.EndClaimsRequest); ok {
+		n.meter.mu.Lock()
+		n.meter.costs.asked[n.id] = true
+		n.meter.costs.scans++
+		n.meter.mu.Unlock()
+	}
+	return cluster.AroundListings(ctx, n.Replica, h, req, n.list)
 }
 
 func (n scanMeteredNode) list(
@@ -294,8 +286,11 @@ func TestKV_CostsOfListingALargePartition(t *testing.T) {
 // withoutCopies keeps a migration in progress.
 type withoutCopies struct{ coord.Replica }
 
-func (withoutCopies) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+func (r withoutCopies) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ScanRequest); ok {
+		return nil, coord.ErrReplicaUnavailable
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 func TestKV_ScansOfAMovingPartition(t *testing.T) {

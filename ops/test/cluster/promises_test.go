@@ -73,7 +73,7 @@ func (r abandoned) expectWhole(want string) {
 
 func openPromises(c *cluster.Cluster) (count int) {
 	for _, n := range c.Members() {
-		open, err := n.Store().OpenPromises(c.Context(), coord.PromisesRequest{Epoch: c.Topology().Epoch})
+		open, err := coord.Ask(c.Context(), n.Store(), coord.Header{Epoch: c.Topology().Epoch}, coord.PromisesRequest{})
 		c.Must(err)
 		count += open.Count
 	}

@@ -13,18 +13,11 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// prunes replaces a node's Prune.
-type prunes struct {
-	coord.Replica
-	prune func(context.Context, coord.PruneRequest) (coord.PruneResponse, error)
-}
-
-func (p prunes) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
-	return p.prune(ctx, req)
-}
-
 func interceptPrunes(n *cluster.Node, prune func(context.Context, coord.PruneRequest) (coord.PruneResponse, error)) {
-	n.Intercept(prunes{n.Store(), prune})
+	serve := func(ctx context.Context, _ coord.Header, req coord.PruneRequest) (coord.PruneResponse, error) {
+		return prune(ctx, req)
+	}
+	n.Intercept(cluster.Override(n.Store(), serve))
 }
 
 func awaitCleanup(c *cluster.Cluster) {
@@ -94,7 +87,7 @@ func TestPrune_CleanupContinuesAtItsCheckpoint(t *testing.T) {
 					return coord.PruneResponse{}, coord.ErrDiskFull
 				}
 			}
-			return n1.Store().Prune(ctx, req)
+			return coord.Ask(ctx, n1.Store(), coord.Header{}, req)
 		})
 		c.Await(c.Add(c.NewNode()))
 		awaitCleanup(c)
@@ -112,11 +105,11 @@ var restartRepeatsCleanup = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 		var restarted atomic.Bool
 		interceptPrunes(n, func(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
 			if restarted.Load() {
-				return n.Store().Prune(ctx, req)
+				return coord.Ask(ctx, n.Store(), coord.Header{}, req)
 			}
 			restarted.Store(len(req.Spans) > 0)
 			req.Spans = nil
-			resp, err := n.Store().Prune(ctx, req)
+			resp, err := coord.Ask(ctx, n.Store(), coord.Header{}, req)
 			resp.Incarnation--
 			return resp, err
 		})
@@ -134,19 +127,21 @@ type losesScannedDrops struct {
 	cleaning, restarted atomic.Bool
 }
 
-func (l *losesScannedDrops) Prune(context.Context, coord.PruneRequest) (coord.PruneResponse, error) {
-	l.cleaning.Store(true)
-	return coord.PruneResponse{}, coord.ErrIndexIncomplete
-}
-
-func (l *losesScannedDrops) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	page, err := l.Replica.Scan(ctx, req)
-	isCleanup := l.cleaning.Load() && req.Span == ring.Everything() && req.Keyspace == ""
-	if isCleanup && !l.restarted.Swap(true) {
-		page.Items = nil
-		page.At.Incarnation++
+func (l *losesScannedDrops) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.PruneRequest:
+		l.cleaning.Store(true)
+		return nil, coord.ErrIndexIncomplete
+	case coord.ScanRequest:
+		page, err := coord.Ask(ctx, l.Replica, h, req)
+		isCleanup := l.cleaning.Load() && req.Span == ring.Everything() && req.Keyspace == ""
+		if isCleanup && !l.restarted.Swap(true) {
+			page.Items = nil
+			page.At.Incarnation++
+		}
+		return page, err
 	}
-	return page, err
+	return l.Replica.Ask(ctx, h, req)
 }
 
 func TestPrune_RestartRepeatsCleanupByScan(t *testing.T) {
@@ -171,7 +166,7 @@ var latePruneDropsNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 			if len(req.Spans) > 0 {
 				late[i].Store(&req)
 			}
-			return n.Store().Prune(ctx, req)
+			return coord.Ask(ctx, n.Store(), coord.Header{}, req)
 		})
 	}
 	n4 := c.NewNode()
@@ -181,7 +176,7 @@ var latePruneDropsNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 
 	for i, n := range nodes {
 		if req := late[i].Load(); req != nil {
-			_, err := n.Store().Prune(c.Context(), *req)
+			_, err := coord.Ask(c.Context(), n.Store(), coord.Header{}, *req)
 			expectError(c, "a late request", err, coord.ErrReplicaRejected)
 			expect(c, "keys on "+n.ID, len(n.Contents()), 20)
 		}

@@ -255,7 +255,12 @@ func (n *nemesis) injectFault() {
 		func() { co.SetSkew(skew) },
 		node.Crash,
 		node.StallDisk,
-		co.Crash,
+		func() {
+			co.Crash()
+			if co.OwnNode != nil {
+				co.OwnNode.Crash()
+			}
+		},
 		co.Shutdown,
 		func() { // a power cut with unsynced data everywhere
 			for _, member := range c.Members() {

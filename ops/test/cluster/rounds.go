@@ -177,7 +177,7 @@ func (c *Cluster) CheckPromisesEnd() {
 	began := time.Now()
 	c.Eventually("no promise is left", func() error {
 		for _, n := range c.Members() {
-			open, err := n.Store().OpenPromises(c.ctx, coord.PromisesRequest{Epoch: c.Topology().Epoch})
+			open, err := coord.Ask(c.ctx, n.Store(), coord.Header{Epoch: c.Topology().Epoch}, coord.PromisesRequest{})
 			if err != nil {
 				return err
 			}

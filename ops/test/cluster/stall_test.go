@@ -13,7 +13,7 @@ import (
 // In each story, something waits for a commit that hangs. A wait on a mutex would stop virtual time, and this test.
 func TestHarness_TimePassesWhileADiskIsStalled(t *testing.T) {
 	wipe := func(c *cluster.Cluster, n *cluster.Node) {
-		_, err := n.Store().Clear(c.Context(), 1, "wiped")
+		_, err := coord.Ask(c.Context(), n.Store(), coord.Header{}, coord.ClearRequest{Below: 1, UUID: "wiped"})
 		c.Must(err)
 	}
 	// start runs a call in the background, and returns once the call waits.

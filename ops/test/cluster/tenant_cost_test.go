@@ -63,18 +63,19 @@ type tenantMeterNode struct {
 	*tenantMeter
 }
 
-func (n tenantMeterNode) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	resp, err := n.Replica.Catalog(ctx, req)
-	n.count(req.Tenants)
-	n.count(resp.Tenants)
-	return resp, err
-}
-
-func (n tenantMeterNode) Prune(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
-	if isBystander(req.Keyspace) {
-		n.prunes.Add(1)
+func (n tenantMeterNode) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.CatalogRequest:
+		resp, err := coord.Ask(ctx, n.Replica, h, req)
+		n.count(req.Tenants)
+		n.count(resp.Tenants)
+		return resp, err
+	case coord.PruneRequest:
+		if isBystander(req.Keyspace) {
+			n.prunes.Add(1)
+		}
 	}
-	return n.Replica.Prune(ctx, req)
+	return n.Replica.Ask(ctx, h, req)
 }
 
 const comparisonInterval = 2 * time.Second

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -29,7 +30,7 @@ var treeSurvivesPowerLoss = scenario{cluster.Config{Nodes: 1, ReplicationFactor:
 	c.Fill("k", 10, "old")
 	c.Fill("k", 10, "new")
 	n.Restart()
-	_, err := n.Store().Sizes(c.Context(), []string{cluster.Tenant})
+	_, err := coord.Ask(c.Context(), n.Store(), coord.Header{}, coord.SizesRequest{Keyspaces: []string{cluster.Tenant}})
 	c.Must(err)
 	c.Must(n.Store().Audit(c.Context()))
 }}

@@ -62,13 +62,16 @@ type changeTraffic struct {
 	requests, bytes atomic.Int64
 }
 
-func (n *changeTraffic) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
-	n.requests.Add(1)
-	page, err := n.Replica.Changes(ctx, req)
-	for _, change := range page.Changes {
-		n.bytes.Add(int64(len(change.Key)))
+func (n *changeTraffic) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ChangesRequest); ok {
+		n.requests.Add(1)
+		page, err := coord.Ask(ctx, n.Replica, h, req)
+		for _, change := range page.Changes {
+			n.bytes.Add(int64(len(change.Key)))
+		}
+		return page, err
 	}
-	return page, err
+	return n.Replica.Ask(ctx, h, req)
 }
 
 func countChanges(c *cluster.Cluster) map[*cluster.Node]*changeTraffic {

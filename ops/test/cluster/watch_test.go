@@ -95,15 +95,18 @@ func TestWatch_ResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterGa
 // of "k", like a node that has logged such a version and then ceased to be a replica.
 type lostVersion struct{ coord.Replica }
 
-func (l lostVersion) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
-	page, err := l.Replica.Changes(ctx, req)
-	for i := range page.Changes {
-		if change := &page.Changes[i]; change.Key == "trigger" {
-			change.Key = "k"
-			change.Version.Timestamp += int64(time.Minute)
+func (l lostVersion) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ChangesRequest); ok {
+		page, err := coord.Ask(ctx, l.Replica, h, req)
+		for i := range page.Changes {
+			if change := &page.Changes[i]; change.Key == "trigger" {
+				change.Key = "k"
+				change.Version.Timestamp += int64(time.Minute)
+			}
 		}
+		return page, err
 	}
-	return page, err
+	return l.Replica.Ask(ctx, h, req)
 }
 
 // A version is committed after a watch has given up on finding a higher one.
@@ -345,7 +348,7 @@ func TestWatch_LateCopyIsLoggedAsExpired(t *testing.T) {
 		at := item.Position
 		done := make(received)
 		req := coord.ChangesRequest{Keyspace: at.Keyspace, Limit: 10}
-		end, err := n3.Store().Changes(c.Context(), req)
+		end, err := coord.Ask(c.Context(), n3.Store(), coord.Header{}, req)
 		c.Must(err)
 		repair := &coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: at.Keyspace, Key: at.Key, Token: at.Token,
@@ -355,7 +358,7 @@ func TestWatch_LateCopyIsLoggedAsExpired(t *testing.T) {
 		<-done
 		c.Must(repair.Err)
 		req.After = end.Next
-		page, err := n3.Store().Changes(c.Context(), req)
+		page, err := coord.Ask(c.Context(), n3.Store(), coord.Header{}, req)
 		c.Must(err)
 		expect(c, "entries in the log", len(page.Changes), 1)
 	}}.run(t)

@@ -66,7 +66,8 @@ func (q *quietCluster) discover(ctx context.Context, db *client.Client) {
 // checkStampedKeys checks that the nodes hold only the records of the instance's last renewals.
 func (q *quietCluster) checkStampedKeys() {
 	for _, n := range q.Nodes() {
-		sizes, err := n.Store().Sizes(q.Context(), []string{cluster.Tenant})
+		measure := coord.SizesRequest{Keyspaces: []string{cluster.Tenant}}
+		sizes, err := coord.Ask(q.Context(), n.Store(), coord.Header{}, measure)
 		q.Must(err)
 		if got := sizes[0].Stamped; got == 0 || got > 1000 {
 			q.Errorf("a node has %d bytes of stamped keys, want those of about two writes", got)

@@ -45,49 +45,20 @@ func (n countedNode) Do(call *coord.Call) {
 	n.Replica.Do(call)
 }
 
-func (n countedNode) Scan(ctx context.Context, req coord.ScanRequest) (coord.ScanPage, error) {
-	page, err := n.Replica.Scan(ctx, req)
-	n.count(len(page.Items))
-	return page, err
-}
-
-func (n countedNode) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	page, err := n.Replica.List(ctx, req)
-	n.count(len(page.Items))
-	return page, err
-}
-
-func (n countedNode) FindGarbage(ctx context.Context, req coord.GarbageRequest) (coord.ScanPage, error) {
-	page, err := n.Replica.FindGarbage(ctx, req)
-	n.count(len(page.Items))
-	return page, err
-}
-
-func (n countedNode) ExportSnapshot(ctx context.Context, req coord.SnapshotRequest) (coord.ScanPage, error) {
-	page, err := n.Replica.ExportSnapshot(ctx, req)
-	n.count(len(page.Items))
-	return page, err
-}
-
-func (n countedNode) Journal(ctx context.Context, req coord.JournalRequest) ([]coord.JournalEntry, error) {
-	n.count(0)
-	return n.Replica.Journal(ctx, req)
-}
-
-func (n countedNode) Incarnation(ctx context.Context, epoch, generation uint64) (uint64, error) {
-	n.count(0)
-	return n.Replica.Incarnation(ctx, epoch, generation)
-}
-
-func (n countedNode) Changes(ctx context.Context, req coord.ChangesRequest) (coord.ChangesPage, error) {
-	page, err := n.Replica.Changes(ctx, req)
-	n.count(len(page.Changes))
-	return page, err
-}
-
-func (n countedNode) Checksums(ctx context.Context, req coord.ChecksumRequest) ([]coord.SpanChecksums, error) {
-	n.count(0)
-	return n.Replica.Checksums(ctx, req)
+func (n countedNode) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	resp, err := n.Replica.Ask(ctx, h, req)
+	switch resp := resp.(type) {
+	case coord.ScanPage:
+		n.count(len(resp.Items))
+	case coord.ChangesPage:
+		n.count(len(resp.Changes))
+	case []coord.JournalEntry, []coord.SpanChecksums:
+		n.count(0)
+	}
+	if _, ok := req.(coord.IncarnationRequest); ok {
+		n.count(0)
+	}
+	return resp, err
 }
 
 // quietCluster has a watch, a held lease, one write and one expiry a minute, and a backup at the end of each day.

@@ -302,15 +302,28 @@ func betweenScans(w *world, limit int, change func()) {
 	}
 }
 
-func (r tapped) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	return r.list(ctx, req, r.Replica.List)
-}
-
-func (r tapped) ClaimRange(
-	ctx context.Context, req coord.ListRequest, claim coord.Claim,
-) (coord.ScanPage, error) {
-	r.tap.claimingScans.Add(1)
-	return r.list(ctx, req, cluster.Claiming(r.Replica, claim))
+// Ask repeats the last response about the catalog while only a scan may tell the coordinator of a change.
+func (r tapped) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.ClaimRangeRequest:
+		r.tap.claimingScans.Add(1)
+	case coord.CatalogSummaryRequest:
+		if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {
+			response := last.(coord.CatalogResponse)
+			return coord.CatalogSummary{UUID: response.UUID, Stamp: response.Stamp, Checksum: response.Checksum}, nil
+		}
+		s, err := coord.Ask(ctx, r.Replica, h, req)
+		r.tap.catalogs.Store(r.Replica, coord.CatalogResponse{UUID: s.UUID, Stamp: s.Stamp, Checksum: s.Checksum})
+		return s, err
+	case coord.CatalogRequest:
+		if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {
+			return last.(coord.CatalogResponse), nil
+		}
+		response, err := coord.Ask(ctx, r.Replica, h, req)
+		r.tap.catalogs.Store(r.Replica, response)
+		return response, err
+	}
+	return cluster.AroundListings(ctx, r.Replica, h, req, r.list)
 }
 
 // list waits for the turn of the request's prefix, if the prefix has turns.
@@ -334,25 +347,4 @@ func (r tapped) list(
 		r.tap.ignorant.Store(false)
 	}
 	return page, err
-}
-
-// CatalogSummary is like Catalog.
-func (r tapped) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
-	if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {
-		response := last.(coord.CatalogResponse)
-		return coord.CatalogSummary{UUID: response.UUID, Stamp: response.Stamp, Checksum: response.Checksum}, nil
-	}
-	s, err := r.Replica.CatalogSummary(ctx)
-	r.tap.catalogs.Store(r.Replica, coord.CatalogResponse{UUID: s.UUID, Stamp: s.Stamp, Checksum: s.Checksum})
-	return s, err
-}
-
-// Catalog repeats the last response while only a scan may tell the coordinator of a change.
-func (r tapped) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {
-		return last.(coord.CatalogResponse), nil
-	}
-	response, err := r.Replica.Catalog(ctx, req)
-	r.tap.catalogs.Store(r.Replica, response)
-	return response, err
 }

@@ -67,8 +67,11 @@ func (w *world) replicaSet(key string) string {
 // unscannable is a storage node from which a migration cannot copy.
 type unscannable struct{ coord.Replica }
 
-func (unscannable) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+func (r unscannable) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ScanRequest); ok {
+		return nil, coord.ErrReplicaUnavailable
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 var (

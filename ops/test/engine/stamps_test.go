@@ -168,9 +168,9 @@ var stampScenarios = []scenario{
 		end := w.firstAttempts().End()
 		epoch := w.Topology().Epoch
 		node := w.Node("n1").Store()
-		_, err := node.Forget(w.Context(), coord.ForgetRequest{Epoch: epoch - 1, Raise: end - 1})
+		_, err := coord.Ask(w.Context(), node, coord.Header{Epoch: epoch - 1}, coord.ForgetRequest{Raise: end - 1})
 		expect(w, "an old epoch is rejected", errors.As(err, new(*coord.StaleRingError)), true)
-		held, err := node.Forget(w.Context(), coord.ForgetRequest{Epoch: epoch, Drop: end})
+		held, err := coord.Ask(w.Context(), node, coord.Header{Epoch: epoch}, coord.ForgetRequest{Drop: end})
 		w.Must(err)
 		expect(w, "the horizon", held.Horizon, end)
 	}},
@@ -360,6 +360,9 @@ func (w *world) refuseToForget(nodes ...*cluster.Node) {
 
 type unforgetting struct{ coord.Replica }
 
-func (unforgetting) Forget(context.Context, coord.ForgetRequest) (coord.ForgetResponse, error) {
-	return coord.ForgetResponse{}, coord.ErrReplicaRejected
+func (r unforgetting) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ForgetRequest); ok {
+		return nil, coord.ErrReplicaRejected
+	}
+	return r.Replica.Ask(ctx, h, req)
 }

@@ -311,7 +311,7 @@ func (w *world) locked(key string) bool {
 // promises counts the multi-key promises of all nodes.
 func (w *world) promises() (count int) {
 	for _, n := range w.Nodes() {
-		open, err := n.Store().OpenPromises(w.Context(), coord.PromisesRequest{Epoch: w.Topology().Epoch})
+		open, err := coord.Ask(w.Context(), n.Store(), coord.Header{Epoch: w.Topology().Epoch}, coord.PromisesRequest{})
 		w.Must(err)
 		count += open.Count
 	}

@@ -103,6 +103,9 @@ func TestCatalog_RebuildWaitsForTheStoreAndRecordsDoNot(t *testing.T) {
 // withoutScans is a storage node from which no range can be copied.
 type withoutScans struct{ coord.Replica }
 
-func (withoutScans) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, coord.ErrReplicaUnavailable
+func (r withoutScans) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if _, ok := req.(coord.ScanRequest); ok {
+		return nil, coord.ErrReplicaUnavailable
+	}
+	return r.Replica.Ask(ctx, h, req)
 }

@@ -122,11 +122,11 @@ type counted struct {
 	calls *atomic.Int64
 }
 
-func (c counted) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	if req.Limit != 1 {
+func (c counted) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.CatalogRequest); ok && req.Limit != 1 {
 		c.calls.Add(1)
 	}
-	return c.Replica.Catalog(ctx, req)
+	return c.Replica.Ask(ctx, h, req)
 }
 
 func TestCatalog_UnchangedTenantsAreNotComparedDuringAnOutage(t *testing.T) {

@@ -385,9 +385,9 @@ func TestCatalog_OneNodeOfAClusterPreventsFounding(t *testing.T) {
 // deaf is a storage node that no topology reaches.
 type deaf struct{ coord.Replica }
 
-func (d deaf) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	if req.Topology != nil {
-		return coord.CatalogResponse{}, coord.ErrReplicaUnavailable
+func (d deaf) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.CatalogRequest); ok && req.Topology != nil {
+		return nil, coord.ErrReplicaUnavailable
 	}
-	return d.Replica.Catalog(ctx, req)
+	return d.Replica.Ask(ctx, h, req)
 }

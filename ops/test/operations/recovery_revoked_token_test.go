@@ -383,14 +383,12 @@ type countedCatalog struct {
 	calls *atomic.Int64
 }
 
-func (r countedCatalog) Catalog(ctx context.Context, req coord.CatalogRequest) (coord.CatalogResponse, error) {
-	r.calls.Add(1)
-	return r.Replica.Catalog(ctx, req)
-}
-
-func (r countedCatalog) CatalogSummary(ctx context.Context) (coord.CatalogSummary, error) {
-	r.calls.Add(1)
-	return r.Replica.CatalogSummary(ctx)
+func (r countedCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	switch req.(type) {
+	case coord.CatalogRequest, coord.CatalogSummaryRequest:
+		r.calls.Add(1)
+	}
+	return r.Replica.Ask(ctx, h, req)
 }
 
 func TestGuard_LeaseOnRevocationsCostsAHealthyClusterNoCalls(t *testing.T) {

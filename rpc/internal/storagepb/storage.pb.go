@@ -33,10 +33,9 @@ const (
 	Kind_KIND_DROP        Kind = 4 // forgets the key if the version is the one that the node holds
 	// Promises to reject every version below the ballot: the timestamp and writer of
 	// the version. Returns what the node holds, with a short value.
-	Kind_KIND_PREPARE Kind = 5
-	Kind_KIND_RELEASE Kind = 6 // lets others prepare the key; the version is the ballot
-	Kind_KIND_SCAN    Kind = 7 // does what the RPC Scan does, for a client's page of at most 128 keys
-	// The calls of a multi-key round need cluster version 5.
+	Kind_KIND_PREPARE      Kind = 5
+	Kind_KIND_RELEASE      Kind = 6  // lets others prepare the key; the version is the ballot
+	Kind_KIND_SCAN         Kind = 7  // does what the RPC Scan does, for a client's page of at most 128 keys
 	Kind_KIND_PREPARE_KEYS Kind = 8  // durably promises the ballot for all round_keys, and returns reports
 	Kind_KIND_ACCEPT_KEYS  Kind = 9  // stores the versions of all round_keys, or none
 	Kind_KIND_RELEASE_KEYS Kind = 10 // ends the multi-key promise that has the key, if it has the ballot
@@ -151,21 +150,100 @@ func (Intent) EnumDescriptor() ([]byte, []int) {
 	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{1}
 }
 
+// ErrorKind stands for the error of package coord with that name. A receiver ignores a kind that it does not know.
+type ErrorKind int32
+
+const (
+	ErrorKind_ERROR_KIND_UNSPECIFIED         ErrorKind = 0
+	ErrorKind_ERROR_KIND_REPLICA_UNAVAILABLE ErrorKind = 1
+	ErrorKind_ERROR_KIND_REPLICA_REJECTED    ErrorKind = 2
+	ErrorKind_ERROR_KIND_DISK_FULL           ErrorKind = 3
+	ErrorKind_ERROR_KIND_CORRUPT             ErrorKind = 4
+	ErrorKind_ERROR_KIND_SNAPSHOT_LOST       ErrorKind = 5
+	ErrorKind_ERROR_KIND_INDEX_INCOMPLETE    ErrorKind = 6
+	ErrorKind_ERROR_KIND_OVERLOADED          ErrorKind = 7
+	ErrorKind_ERROR_KIND_CHANGES_FORGOTTEN   ErrorKind = 8
+	ErrorKind_ERROR_KIND_PROMISES_OPEN       ErrorKind = 9
+	ErrorKind_ERROR_KIND_LARGE_FOR_ROUND     ErrorKind = 10
+	ErrorKind_ERROR_KIND_INVALID_REQUEST     ErrorKind = 11
+	ErrorKind_ERROR_KIND_INVARIANT           ErrorKind = 12
+)
+
+// Enum value maps for ErrorKind.
+var (
+	ErrorKind_name = map[int32]string{
+		0:  "ERROR_KIND_UNSPECIFIED",
+		1:  "ERROR_KIND_REPLICA_UNAVAILABLE",
+		2:  "ERROR_KIND_REPLICA_REJECTED",
+		3:  "ERROR_KIND_DISK_FULL",
+		4:  "ERROR_KIND_CORRUPT",
+		5:  "ERROR_KIND_SNAPSHOT_LOST",
+		6:  "ERROR_KIND_INDEX_INCOMPLETE",
+		7:  "ERROR_KIND_OVERLOADED",
+		8:  "ERROR_KIND_CHANGES_FORGOTTEN",
+		9:  "ERROR_KIND_PROMISES_OPEN",
+		10: "ERROR_KIND_LARGE_FOR_ROUND",
+		11: "ERROR_KIND_INVALID_REQUEST",
+		12: "ERROR_KIND_INVARIANT",
+	}
+	ErrorKind_value = map[string]int32{
+		"ERROR_KIND_UNSPECIFIED":         0,
+		"ERROR_KIND_REPLICA_UNAVAILABLE": 1,
+		"ERROR_KIND_REPLICA_REJECTED":    2,
+		"ERROR_KIND_DISK_FULL":           3,
+		"ERROR_KIND_CORRUPT":             4,
+		"ERROR_KIND_SNAPSHOT_LOST":       5,
+		"ERROR_KIND_INDEX_INCOMPLETE":    6,
+		"ERROR_KIND_OVERLOADED":          7,
+		"ERROR_KIND_CHANGES_FORGOTTEN":   8,
+		"ERROR_KIND_PROMISES_OPEN":       9,
+		"ERROR_KIND_LARGE_FOR_ROUND":     10,
+		"ERROR_KIND_INVALID_REQUEST":     11,
+		"ERROR_KIND_INVARIANT":           12,
+	}
+)
+
+func (x ErrorKind) Enum() *ErrorKind {
+	p := new(ErrorKind)
+	*p = x
+	return p
+}
+
+func (x ErrorKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ErrorKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_internal_storagepb_storage_proto_enumTypes[2].Descriptor()
+}
+
+func (ErrorKind) Type() protoreflect.EnumType {
+	return &file_internal_storagepb_storage_proto_enumTypes[2]
+}
+
+func (x ErrorKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ErrorKind.Descriptor instead.
+func (ErrorKind) EnumDescriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{2}
+}
+
 type Code int32
 
 const (
-	Code_CODE_OK              Code = 0
-	Code_CODE_UNAVAILABLE     Code = 1  // the result is unknown: the operation may have taken effect
-	Code_CODE_REJECTED        Code = 2  // the operation has had no effect and will have none
-	Code_CODE_DISK_FULL       Code = 3  // rejected, because the disk is full
-	Code_CODE_CORRUPT         Code = 4  // the stored data cannot be decoded
-	Code_CODE_LARGE_VALUE     Code = 5  // the value is large: repeat the read on the stream for large values, with accept_large
-	Code_CODE_STALE_RING      Code = 6  // rejected, because the epoch of the operation is below that of the node
-	Code_CODE_NOT_READY       Code = 7  // rejected, because the node stops or has just started; it may be sent again
-	Code_CODE_OUTBID          Code = 8  // rejected, because the ballot or version is below one that the node has promised
-	Code_CODE_SNAPSHOT_LOST   Code = 9  // The node lacks the snapshot.
-	Code_CODE_MISSING_KEYS    Code = 10 // rejected, because the recovery names only some keys of a promise
-	Code_CODE_LARGE_FOR_ROUND Code = 11 // rejected, because a key has a value that is too large for a multi-key promise
+	Code_CODE_OK            Code = 0
+	Code_CODE_UNAVAILABLE   Code = 1  // the result is unknown: the operation may have taken effect
+	Code_CODE_REJECTED      Code = 2  // the operation has had no effect and will have none
+	Code_CODE_DISK_FULL     Code = 3  // rejected, because the disk is full
+	Code_CODE_CORRUPT       Code = 4  // the stored data cannot be decoded
+	Code_CODE_LARGE_VALUE   Code = 5  // the value is large: repeat the read on the stream for large values, with accept_large
+	Code_CODE_STALE_RING    Code = 6  // rejected, because the epoch of the operation is below that of the node
+	Code_CODE_NOT_READY     Code = 7  // rejected, because the node stops or has just started; it may be sent again
+	Code_CODE_OUTBID        Code = 8  // rejected, because the ballot or version is below one that the node has promised
+	Code_CODE_SNAPSHOT_LOST Code = 9  // The node lacks the snapshot.
+	Code_CODE_MISSING_KEYS  Code = 10 // rejected, because the recovery names only some keys of a promise
 )
 
 // Enum value maps for Code.
@@ -182,21 +260,19 @@ var (
 		8:  "CODE_OUTBID",
 		9:  "CODE_SNAPSHOT_LOST",
 		10: "CODE_MISSING_KEYS",
-		11: "CODE_LARGE_FOR_ROUND",
 	}
 	Code_value = map[string]int32{
-		"CODE_OK":              0,
-		"CODE_UNAVAILABLE":     1,
-		"CODE_REJECTED":        2,
-		"CODE_DISK_FULL":       3,
-		"CODE_CORRUPT":         4,
-		"CODE_LARGE_VALUE":     5,
-		"CODE_STALE_RING":      6,
-		"CODE_NOT_READY":       7,
-		"CODE_OUTBID":          8,
-		"CODE_SNAPSHOT_LOST":   9,
-		"CODE_MISSING_KEYS":    10,
-		"CODE_LARGE_FOR_ROUND": 11,
+		"CODE_OK":            0,
+		"CODE_UNAVAILABLE":   1,
+		"CODE_REJECTED":      2,
+		"CODE_DISK_FULL":     3,
+		"CODE_CORRUPT":       4,
+		"CODE_LARGE_VALUE":   5,
+		"CODE_STALE_RING":    6,
+		"CODE_NOT_READY":     7,
+		"CODE_OUTBID":        8,
+		"CODE_SNAPSHOT_LOST": 9,
+		"CODE_MISSING_KEYS":  10,
 	}
 )
 
@@ -211,11 +287,11 @@ func (x Code) String() string {
 }
 
 func (Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_internal_storagepb_storage_proto_enumTypes[2].Descriptor()
+	return file_internal_storagepb_storage_proto_enumTypes[3].Descriptor()
 }
 
 func (Code) Type() protoreflect.EnumType {
-	return &file_internal_storagepb_storage_proto_enumTypes[2]
+	return &file_internal_storagepb_storage_proto_enumTypes[3]
 }
 
 func (x Code) Number() protoreflect.EnumNumber {
@@ -224,7 +300,7 @@ func (x Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Code.Descriptor instead.
 func (Code) EnumDescriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{2}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{3}
 }
 
 type ExchangeRequest struct {
@@ -558,6 +634,7 @@ type Operation struct {
 	Recovers       bool        `protobuf:"varint,25,opt,name=recovers,proto3" json:"recovers,omitempty"`
 	First          int64       `protobuf:"fixed64,26,opt,name=first,proto3" json:"first,omitempty"`
 	Continues      bool        `protobuf:"varint,27,opt,name=continues,proto3" json:"continues,omitempty"`                                 // only in LargeRound: the next request has further round_keys
+	MaxValue       uint32      `protobuf:"varint,28,opt,name=max_value,json=maxValue,proto3" json:"max_value,omitempty"`                   // of a read: the reply may omit a value with more bytes; 0: no limit
 	CatalogSummary bool        `protobuf:"varint,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // asks for Reply.catalog_summary instead of a key; the kind is KIND_HEAD
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -782,6 +859,13 @@ func (x *Operation) GetContinues() bool {
 	return false
 }
 
+func (x *Operation) GetMaxValue() uint32 {
+	if x != nil {
+		return x.MaxValue
+	}
+	return 0
+}
+
 func (x *Operation) GetCatalogSummary() bool {
 	if x != nil {
 		return x.CatalogSummary
@@ -937,13 +1021,15 @@ type Reply struct {
 	// Of a head, read or prepare: the oldest claim of the key, as in Operation.
 	Claim          int64            `protobuf:"fixed64,12,opt,name=claim,proto3" json:"claim,omitempty"`
 	Exclusive      bool             `protobuf:"varint,13,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	HoldsSent      bool             `protobuf:"varint,14,opt,name=holds_sent,json=holdsSent,proto3" json:"holds_sent,omitempty"`               // of an apply: the node holds the version of the operation, so held is left out
-	Scan           *ScanReply       `protobuf:"bytes,15,opt,name=scan,proto3" json:"scan,omitempty"`                                           // set in every reply to a scan, even if code is not CODE_OK
-	Promise        uint32           `protobuf:"varint,16,opt,name=promise,proto3" json:"promise,omitempty"`                                    // of a head or read: the key belongs to a multi-key promise; 1: it is open, 2: it is overdue
-	Reports        []*KeyReport     `protobuf:"bytes,17,rep,name=reports,proto3" json:"reports,omitempty"`                                     // of KIND_PREPARE_KEYS: one for each of round_keys
-	Overdue        bool             `protobuf:"varint,18,opt,name=overdue,proto3" json:"overdue,omitempty"`                                    // with OUTBID: the key has a multi-key promise that needs a recovery
-	KeyIndex       uint32           `protobuf:"varint,19,opt,name=key_index,json=keyIndex,proto3" json:"key_index,omitempty"`                  // with OUTBID: for which of round_keys the operation was rejected
-	Missing        []*RoundKey      `protobuf:"bytes,20,rep,name=missing,proto3" json:"missing,omitempty"`                                     // with MISSING_KEYS; only the first ones, if they are very many
+	HoldsSent      bool             `protobuf:"varint,14,opt,name=holds_sent,json=holdsSent,proto3" json:"holds_sent,omitempty"` // of an apply: the node holds the version of the operation, so held is left out
+	Scan           *ScanReply       `protobuf:"bytes,15,opt,name=scan,proto3" json:"scan,omitempty"`                             // set in every reply to a scan, even if code is not CODE_OK
+	Promise        uint32           `protobuf:"varint,16,opt,name=promise,proto3" json:"promise,omitempty"`                      // of a head or read: the key belongs to a multi-key promise; 1: it is open, 2: it is overdue
+	Reports        []*KeyReport     `protobuf:"bytes,17,rep,name=reports,proto3" json:"reports,omitempty"`                       // of KIND_PREPARE_KEYS: one for each of round_keys
+	Overdue        bool             `protobuf:"varint,18,opt,name=overdue,proto3" json:"overdue,omitempty"`                      // with OUTBID: the key has a multi-key promise that needs a recovery
+	KeyIndex       uint32           `protobuf:"varint,19,opt,name=key_index,json=keyIndex,proto3" json:"key_index,omitempty"`    // with OUTBID: for which of round_keys the operation was rejected
+	Missing        []*RoundKey      `protobuf:"bytes,20,rep,name=missing,proto3" json:"missing,omitempty"`                       // with MISSING_KEYS; only the first ones, if they are very many
+	Failure        *Failure         `protobuf:"bytes,21,opt,name=failure,proto3" json:"failure,omitempty"`
+	Omitted        bool             `protobuf:"varint,22,opt,name=omitted,proto3" json:"omitted,omitempty"`                                    // of a read: held lacks its value, because of max_value
 	CatalogSummary *CatalogResponse `protobuf:"bytes,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // only uuid, stamp and checksum, as of after the operation has arrived
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1119,6 +1205,20 @@ func (x *Reply) GetMissing() []*RoundKey {
 	return nil
 }
 
+func (x *Reply) GetFailure() *Failure {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+func (x *Reply) GetOmitted() bool {
+	if x != nil {
+		return x.Omitted
+	}
+	return false
+}
+
 func (x *Reply) GetCatalogSummary() *CatalogResponse {
 	if x != nil {
 		return x.CatalogSummary
@@ -1132,6 +1232,7 @@ type ScanReply struct {
 	Response      []byte                 `protobuf:"bytes,1,opt,name=response,proto3" json:"response,omitempty"` // an encoded ScanResponse
 	Code          uint32                 `protobuf:"varint,2,opt,name=code,proto3" json:"code,omitempty"`        // the gRPC status code of the error
 	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Failure       *Failure               `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1187,6 +1288,221 @@ func (x *ScanReply) GetError() string {
 	return ""
 }
 
+func (x *ScanReply) GetFailure() *Failure {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+// Failure is an error of the node. It overrules the codes, statuses and fields by which release 0.5.0 tells errors
+// apart, and which are sent beside it.
+type Failure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	Kinds         []ErrorKind            `protobuf:"varint,2,rep,packed,name=kinds,proto3,enum=pairdb.storage.v1.ErrorKind" json:"kinds,omitempty"`
+	StaleEpoch    uint64                 `protobuf:"varint,3,opt,name=stale_epoch,json=staleEpoch,proto3" json:"stale_epoch,omitempty"` // of a coord.StaleRingError
+	OlderDisk     *OlderDisk             `protobuf:"bytes,4,opt,name=older_disk,json=olderDisk,proto3" json:"older_disk,omitempty"`
+	Preempted     *Preempted             `protobuf:"bytes,5,opt,name=preempted,proto3" json:"preempted,omitempty"`
+	MissingKeys   []*RoundKey            `protobuf:"bytes,6,rep,name=missing_keys,json=missingKeys,proto3" json:"missing_keys,omitempty"` // of a coord.MissingKeysError; only the first ones, if they are very many
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Failure) Reset() {
+	*x = Failure{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Failure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Failure) ProtoMessage() {}
+
+func (x *Failure) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
+func (*Failure) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Failure) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Failure) GetKinds() []ErrorKind {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+func (x *Failure) GetStaleEpoch() uint64 {
+	if x != nil {
+		return x.StaleEpoch
+	}
+	return 0
+}
+
+func (x *Failure) GetOlderDisk() *OlderDisk {
+	if x != nil {
+		return x.OlderDisk
+	}
+	return nil
+}
+
+func (x *Failure) GetPreempted() *Preempted {
+	if x != nil {
+		return x.Preempted
+	}
+	return nil
+}
+
+func (x *Failure) GetMissingKeys() []*RoundKey {
+	if x != nil {
+		return x.MissingKeys
+	}
+	return nil
+}
+
+// OlderDisk is a coord.OlderDiskError.
+type OlderDisk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Generation    uint64                 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	Known         uint64                 `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OlderDisk) Reset() {
+	*x = OlderDisk{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OlderDisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OlderDisk) ProtoMessage() {}
+
+func (x *OlderDisk) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OlderDisk.ProtoReflect.Descriptor instead.
+func (*OlderDisk) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *OlderDisk) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *OlderDisk) GetKnown() uint64 {
+	if x != nil {
+		return x.Known
+	}
+	return 0
+}
+
+// Preempted is a coord.PreemptedError.
+type Preempted struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Above         int64                  `protobuf:"fixed64,1,opt,name=above,proto3" json:"above,omitempty"`
+	Busy          bool                   `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	Overdue       bool                   `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	KeyIndex      uint32                 `protobuf:"varint,4,opt,name=key_index,json=keyIndex,proto3" json:"key_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Preempted) Reset() {
+	*x = Preempted{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Preempted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Preempted) ProtoMessage() {}
+
+func (x *Preempted) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Preempted.ProtoReflect.Descriptor instead.
+func (*Preempted) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Preempted) GetAbove() int64 {
+	if x != nil {
+		return x.Above
+	}
+	return 0
+}
+
+func (x *Preempted) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
+func (x *Preempted) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
+func (x *Preempted) GetKeyIndex() uint32 {
+	if x != nil {
+		return x.KeyIndex
+	}
+	return 0
+}
+
 type Version struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Timestamp         int64                  `protobuf:"fixed64,1,opt,name=timestamp,proto3" json:"timestamp,omitempty"` // nanoseconds since 1970, never 0
@@ -1206,7 +1522,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1218,7 +1534,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[9]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1231,7 +1547,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{9}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Version) GetTimestamp() int64 {
@@ -1322,7 +1638,7 @@ type ClockEntry struct {
 
 func (x *ClockEntry) Reset() {
 	*x = ClockEntry{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1334,7 +1650,7 @@ func (x *ClockEntry) String() string {
 func (*ClockEntry) ProtoMessage() {}
 
 func (x *ClockEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[10]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1347,7 +1663,7 @@ func (x *ClockEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClockEntry.ProtoReflect.Descriptor instead.
 func (*ClockEntry) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{10}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ClockEntry) GetId() string {
@@ -1379,7 +1695,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1391,7 +1707,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[11]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1404,7 +1720,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{11}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
 }
 
 type DescribeResponse struct {
@@ -1437,7 +1753,7 @@ type DescribeResponse struct {
 
 func (x *DescribeResponse) Reset() {
 	*x = DescribeResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1765,7 @@ func (x *DescribeResponse) String() string {
 func (*DescribeResponse) ProtoMessage() {}
 
 func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[12]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1778,7 @@ func (x *DescribeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeResponse.ProtoReflect.Descriptor instead.
 func (*DescribeResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{12}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DescribeResponse) GetId() string {
@@ -1623,7 +1939,7 @@ type Coordinators struct {
 
 func (x *Coordinators) Reset() {
 	*x = Coordinators{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1635,7 +1951,7 @@ func (x *Coordinators) String() string {
 func (*Coordinators) ProtoMessage() {}
 
 func (x *Coordinators) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[13]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,7 +1964,7 @@ func (x *Coordinators) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Coordinators.ProtoReflect.Descriptor instead.
 func (*Coordinators) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{13}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Coordinators) GetIds() []string {
@@ -1676,7 +1992,7 @@ type RollCallRequest struct {
 
 func (x *RollCallRequest) Reset() {
 	*x = RollCallRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1688,7 +2004,7 @@ func (x *RollCallRequest) String() string {
 func (*RollCallRequest) ProtoMessage() {}
 
 func (x *RollCallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[14]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1701,7 +2017,7 @@ func (x *RollCallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollCallRequest.ProtoReflect.Descriptor instead.
 func (*RollCallRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{14}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RollCallRequest) GetProcess() uint64 {
@@ -1736,7 +2052,7 @@ type RollCallResponse struct {
 
 func (x *RollCallResponse) Reset() {
 	*x = RollCallResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +2064,7 @@ func (x *RollCallResponse) String() string {
 func (*RollCallResponse) ProtoMessage() {}
 
 func (x *RollCallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[15]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +2077,7 @@ func (x *RollCallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollCallResponse.ProtoReflect.Descriptor instead.
 func (*RollCallResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{15}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RollCallResponse) GetPresent() *Coordinators {
@@ -1797,7 +2113,7 @@ type EraseRequest struct {
 
 func (x *EraseRequest) Reset() {
 	*x = EraseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +2125,7 @@ func (x *EraseRequest) String() string {
 func (*EraseRequest) ProtoMessage() {}
 
 func (x *EraseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +2138,7 @@ func (x *EraseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRequest.ProtoReflect.Descriptor instead.
 func (*EraseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *EraseRequest) GetGeneration() uint64 {
@@ -1865,7 +2181,7 @@ type EraseResponse struct {
 
 func (x *EraseResponse) Reset() {
 	*x = EraseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +2193,7 @@ func (x *EraseResponse) String() string {
 func (*EraseResponse) ProtoMessage() {}
 
 func (x *EraseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +2206,7 @@ func (x *EraseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseResponse.ProtoReflect.Descriptor instead.
 func (*EraseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *EraseResponse) GetHoldsExpired() bool {
@@ -1930,7 +2246,7 @@ type SizesRequest struct {
 
 func (x *SizesRequest) Reset() {
 	*x = SizesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1942,7 +2258,7 @@ func (x *SizesRequest) String() string {
 func (*SizesRequest) ProtoMessage() {}
 
 func (x *SizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1955,7 +2271,7 @@ func (x *SizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesRequest.ProtoReflect.Descriptor instead.
 func (*SizesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SizesRequest) GetKeyspaces() []string {
@@ -1975,7 +2291,7 @@ type SizesResponse struct {
 
 func (x *SizesResponse) Reset() {
 	*x = SizesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2303,7 @@ func (x *SizesResponse) String() string {
 func (*SizesResponse) ProtoMessage() {}
 
 func (x *SizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2316,7 @@ func (x *SizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesResponse.ProtoReflect.Descriptor instead.
 func (*SizesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SizesResponse) GetBytes() []int64 {
@@ -2032,7 +2348,7 @@ type Overhead struct {
 
 func (x *Overhead) Reset() {
 	*x = Overhead{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2360,7 @@ func (x *Overhead) String() string {
 func (*Overhead) ProtoMessage() {}
 
 func (x *Overhead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2373,7 @@ func (x *Overhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overhead.ProtoReflect.Descriptor instead.
 func (*Overhead) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Overhead) GetLeasesAndReceipts() int64 {
@@ -2111,7 +2427,7 @@ type StripRequest struct {
 
 func (x *StripRequest) Reset() {
 	*x = StripRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2123,7 +2439,7 @@ func (x *StripRequest) String() string {
 func (*StripRequest) ProtoMessage() {}
 
 func (x *StripRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2136,7 +2452,7 @@ func (x *StripRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripRequest.ProtoReflect.Descriptor instead.
 func (*StripRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StripRequest) GetBefore() int64 {
@@ -2155,7 +2471,7 @@ type StripResponse struct {
 
 func (x *StripResponse) Reset() {
 	*x = StripResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2483,7 @@ func (x *StripResponse) String() string {
 func (*StripResponse) ProtoMessage() {}
 
 func (x *StripResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2496,7 @@ func (x *StripResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripResponse.ProtoReflect.Descriptor instead.
 func (*StripResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StripResponse) GetMore() bool {
@@ -2201,7 +2517,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2213,7 +2529,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2226,7 +2542,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Position) GetToken() uint64 {
@@ -2279,6 +2595,7 @@ type ScanRequest struct {
 	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // the transaction of a coord.Claim
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
 	Journal       bool     `protobuf:"varint,32,opt,name=journal,proto3" json:"journal,omitempty"`                         // The response has journal instead of items.
+	Incarnation   bool     `protobuf:"varint,35,opt,name=incarnation,proto3" json:"incarnation,omitempty"`                 // The response needs only at.incarnation.
 	Digest        bool     `protobuf:"varint,34,opt,name=digest,proto3" json:"digest,omitempty"`                           // With brief, the response may have digest instead of the items.
 	Tokens        []uint64 `protobuf:"fixed64,33,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`                   // ascending; if there are any, the node may leave out the keys at other tokens
 	unknownFields protoimpl.UnknownFields
@@ -2287,7 +2604,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2299,7 +2616,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2312,7 +2629,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -2490,6 +2807,13 @@ func (x *ScanRequest) GetJournal() bool {
 	return false
 }
 
+func (x *ScanRequest) GetIncarnation() bool {
+	if x != nil {
+		return x.Incarnation
+	}
+	return false
+}
+
 func (x *ScanRequest) GetDigest() bool {
 	if x != nil {
 		return x.Digest
@@ -2515,7 +2839,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +2851,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +2864,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Moment) GetIncarnation() uint64 {
@@ -2568,7 +2892,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2904,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2917,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -2628,7 +2952,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2964,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2977,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ScanResponse) GetItems() []*ScanItem {
@@ -2738,7 +3062,7 @@ type Journal struct {
 
 func (x *Journal) Reset() {
 	*x = Journal{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2750,7 +3074,7 @@ func (x *Journal) String() string {
 func (*Journal) ProtoMessage() {}
 
 func (x *Journal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2763,7 +3087,7 @@ func (x *Journal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Journal.ProtoReflect.Descriptor instead.
 func (*Journal) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Journal) GetTokens() []uint64 {
@@ -2803,7 +3127,7 @@ type BriefItems struct {
 
 func (x *BriefItems) Reset() {
 	*x = BriefItems{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2815,7 +3139,7 @@ func (x *BriefItems) String() string {
 func (*BriefItems) ProtoMessage() {}
 
 func (x *BriefItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2828,7 +3152,7 @@ func (x *BriefItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BriefItems.ProtoReflect.Descriptor instead.
 func (*BriefItems) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BriefItems) GetKeys() []string {
@@ -2895,7 +3219,7 @@ type ScanItem struct {
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +3231,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3244,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -2984,7 +3308,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3320,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3333,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Lease) GetHolder() string {
@@ -3042,17 +3366,18 @@ func (x *Lease) GetValue() string {
 
 type ChecksumsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`      // as in Operation
-	Spans         []*Span                `protobuf:"bytes,2,rep,name=spans,proto3" json:"spans,omitempty"`       // at most 4096
-	Keyspace      string                 `protobuf:"bytes,3,opt,name=keyspace,proto3" json:"keyspace,omitempty"` // empty: all
-	Sizes         bool                   `protobuf:"varint,85,opt,name=sizes,proto3" json:"sizes,omitempty"`     // return sizes instead of checksums, and read no record
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`           // as in Operation
+	Spans         []*Span                `protobuf:"bytes,2,rep,name=spans,proto3" json:"spans,omitempty"`            // at most 4096
+	Keyspace      string                 `protobuf:"bytes,3,opt,name=keyspace,proto3" json:"keyspace,omitempty"`      // empty: all
+	Generation    uint64                 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"` // as in Operation
+	Sizes         bool                   `protobuf:"varint,85,opt,name=sizes,proto3" json:"sizes,omitempty"`          // return sizes instead of checksums, and read no record
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChecksumsRequest) Reset() {
 	*x = ChecksumsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3389,7 @@ func (x *ChecksumsRequest) String() string {
 func (*ChecksumsRequest) ProtoMessage() {}
 
 func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3402,7 @@ func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ChecksumsRequest) GetEpoch() uint64 {
@@ -3101,6 +3426,13 @@ func (x *ChecksumsRequest) GetKeyspace() string {
 	return ""
 }
 
+func (x *ChecksumsRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 func (x *ChecksumsRequest) GetSizes() bool {
 	if x != nil {
 		return x.Sizes
@@ -3119,7 +3451,7 @@ type ChecksumsResponse struct {
 
 func (x *ChecksumsResponse) Reset() {
 	*x = ChecksumsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3131,7 +3463,7 @@ func (x *ChecksumsResponse) String() string {
 func (*ChecksumsResponse) ProtoMessage() {}
 
 func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3144,7 +3476,7 @@ func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
 func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ChecksumsResponse) GetKeyspaces() []string {
@@ -3183,7 +3515,7 @@ type SpanChecksums struct {
 
 func (x *SpanChecksums) Reset() {
 	*x = SpanChecksums{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3527,7 @@ func (x *SpanChecksums) String() string {
 func (*SpanChecksums) ProtoMessage() {}
 
 func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3540,7 @@ func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
 func (*SpanChecksums) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SpanChecksums) GetKeyspace() []uint32 {
@@ -3259,7 +3591,7 @@ type TopologyStamp struct {
 
 func (x *TopologyStamp) Reset() {
 	*x = TopologyStamp{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3603,7 @@ func (x *TopologyStamp) String() string {
 func (*TopologyStamp) ProtoMessage() {}
 
 func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3616,7 @@ func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
 func (*TopologyStamp) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TopologyStamp) GetCluster() string {
@@ -3338,7 +3670,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3350,7 +3682,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3363,7 +3695,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TenantRecord) GetId() string {
@@ -3480,7 +3812,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3492,7 +3824,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3505,7 +3837,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -3581,7 +3913,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3925,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3938,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -3685,7 +4017,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3697,7 +4029,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3710,7 +4042,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -3738,7 +4070,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3750,7 +4082,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3763,7 +4095,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -3797,7 +4129,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3809,7 +4141,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3822,7 +4154,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -3849,7 +4181,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +4193,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4206,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -3900,7 +4232,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3912,7 +4244,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3925,7 +4257,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -3953,7 +4285,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3965,7 +4297,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3978,7 +4310,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -4041,7 +4373,7 @@ type PollsRequest struct {
 
 func (x *PollsRequest) Reset() {
 	*x = PollsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4053,7 +4385,7 @@ func (x *PollsRequest) String() string {
 func (*PollsRequest) ProtoMessage() {}
 
 func (x *PollsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4066,7 +4398,7 @@ func (x *PollsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsRequest.ProtoReflect.Descriptor instead.
 func (*PollsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PollsRequest) GetPolls() []*Poll {
@@ -4093,7 +4425,7 @@ type Poll struct {
 
 func (x *Poll) Reset() {
 	*x = Poll{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4105,7 +4437,7 @@ func (x *Poll) String() string {
 func (*Poll) ProtoMessage() {}
 
 func (x *Poll) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4118,7 +4450,7 @@ func (x *Poll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Poll.ProtoReflect.Descriptor instead.
 func (*Poll) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Poll) GetId() uint64 {
@@ -4144,7 +4476,7 @@ type PollsResponse struct {
 
 func (x *PollsResponse) Reset() {
 	*x = PollsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4156,7 +4488,7 @@ func (x *PollsResponse) String() string {
 func (*PollsResponse) ProtoMessage() {}
 
 func (x *PollsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4169,7 +4501,7 @@ func (x *PollsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsResponse.ProtoReflect.Descriptor instead.
 func (*PollsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PollsResponse) GetResults() []*PollResult {
@@ -4185,13 +4517,14 @@ type PollResult struct {
 	Response      *ChangesResponse       `protobuf:"bytes,2,opt,name=response,proto3" json:"response,omitempty"` // absent after an error
 	Code          uint32                 `protobuf:"varint,3,opt,name=code,proto3" json:"code,omitempty"`        // the gRPC status code of the error
 	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	Failure       *Failure               `protobuf:"bytes,5,opt,name=failure,proto3" json:"failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PollResult) Reset() {
 	*x = PollResult{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4203,7 +4536,7 @@ func (x *PollResult) String() string {
 func (*PollResult) ProtoMessage() {}
 
 func (x *PollResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4216,7 +4549,7 @@ func (x *PollResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollResult.ProtoReflect.Descriptor instead.
 func (*PollResult) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PollResult) GetId() uint64 {
@@ -4247,6 +4580,13 @@ func (x *PollResult) GetError() string {
 	return ""
 }
 
+func (x *PollResult) GetFailure() *Failure {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
 type ChangesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Changes       []*KeyChange           `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -4260,7 +4600,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4612,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4625,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -4337,7 +4677,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4349,7 +4689,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4362,7 +4702,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -4412,7 +4752,7 @@ type OpenPromisesRequest struct {
 
 func (x *OpenPromisesRequest) Reset() {
 	*x = OpenPromisesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +4764,7 @@ func (x *OpenPromisesRequest) String() string {
 func (*OpenPromisesRequest) ProtoMessage() {}
 
 func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +4777,7 @@ func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesRequest.ProtoReflect.Descriptor instead.
 func (*OpenPromisesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OpenPromisesRequest) GetEpoch() uint64 {
@@ -4473,7 +4813,7 @@ type OpenPromisesResponse struct {
 
 func (x *OpenPromisesResponse) Reset() {
 	*x = OpenPromisesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4485,7 +4825,7 @@ func (x *OpenPromisesResponse) String() string {
 func (*OpenPromisesResponse) ProtoMessage() {}
 
 func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4498,7 +4838,7 @@ func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesResponse.ProtoReflect.Descriptor instead.
 func (*OpenPromisesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *OpenPromisesResponse) GetCount() uint32 {
@@ -4532,7 +4872,7 @@ type PromisedKeys struct {
 
 func (x *PromisedKeys) Reset() {
 	*x = PromisedKeys{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4544,7 +4884,7 @@ func (x *PromisedKeys) String() string {
 func (*PromisedKeys) ProtoMessage() {}
 
 func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4557,7 +4897,7 @@ func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromisedKeys.ProtoReflect.Descriptor instead.
 func (*PromisedKeys) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PromisedKeys) GetKeyspace() string {
@@ -4584,7 +4924,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4596,7 +4936,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4609,7 +4949,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -4635,7 +4975,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4647,7 +4987,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4660,7 +5000,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -4686,7 +5026,7 @@ type PruneRequest struct {
 
 func (x *PruneRequest) Reset() {
 	*x = PruneRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +5038,7 @@ func (x *PruneRequest) String() string {
 func (*PruneRequest) ProtoMessage() {}
 
 func (x *PruneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +5051,7 @@ func (x *PruneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRequest.ProtoReflect.Descriptor instead.
 func (*PruneRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PruneRequest) GetTopology() *TopologyStamp {
@@ -4780,7 +5120,7 @@ type PruneResponse struct {
 
 func (x *PruneResponse) Reset() {
 	*x = PruneResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4792,7 +5132,7 @@ func (x *PruneResponse) String() string {
 func (*PruneResponse) ProtoMessage() {}
 
 func (x *PruneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4805,7 +5145,7 @@ func (x *PruneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneResponse.ProtoReflect.Descriptor instead.
 func (*PruneResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PruneResponse) GetKeyspace() string {
@@ -4866,15 +5206,16 @@ func (x *PruneResponse) GetStaleEpoch() uint64 {
 
 type DiscardRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"` // as in Operation, but not 0
-	Spans         []*Span                `protobuf:"bytes,2,rep,name=spans,proto3" json:"spans,omitempty"`  // damage outside of them stays; at most 64
+	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`           // as in Operation, but not 0
+	Spans         []*Span                `protobuf:"bytes,2,rep,name=spans,proto3" json:"spans,omitempty"`            // damage outside of them stays; at most 64
+	Generation    uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"` // as in Operation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4886,7 +5227,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4899,7 +5240,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -4916,6 +5257,13 @@ func (x *DiscardRequest) GetSpans() []*Span {
 	return nil
 }
 
+func (x *DiscardRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 type DiscardResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4924,7 +5272,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4936,7 +5284,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4949,7 +5297,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -4966,7 +5314,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4978,7 +5326,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4991,7 +5339,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -5041,7 +5389,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5053,7 +5401,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5066,7 +5414,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -5103,7 +5451,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5115,7 +5463,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5128,7 +5476,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -5170,7 +5518,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5182,7 +5530,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5195,7 +5543,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -5230,7 +5578,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5242,7 +5590,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5255,7 +5603,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -5282,7 +5630,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5294,7 +5642,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5307,7 +5655,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -5335,7 +5683,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5347,7 +5695,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5360,7 +5708,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -5394,7 +5742,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5406,7 +5754,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5419,7 +5767,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -5444,7 +5792,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5456,7 +5804,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5469,7 +5817,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{71}
 }
 
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
@@ -5502,7 +5850,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tNodeHello\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x05 \x01(\tR\x04uuid\x12!\n" +
-	"\fserves_scans\x18\x06 \x01(\bR\vservesScans\"\xf8\x06\n" +
+	"\fserves_scans\x18\x06 \x01(\bR\vservesScans\"\x95\a\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.KindR\x04kind\x12\x1a\n" +
@@ -5538,7 +5886,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"round_keys\x18\x18 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\troundKeys\x12\x1a\n" +
 	"\brecovers\x18\x19 \x01(\bR\brecovers\x12\x14\n" +
 	"\x05first\x18\x1a \x01(\x10R\x05first\x12\x1c\n" +
-	"\tcontinues\x18\x1b \x01(\bR\tcontinues\x12'\n" +
+	"\tcontinues\x18\x1b \x01(\bR\tcontinues\x12\x1b\n" +
+	"\tmax_value\x18\x1c \x01(\rR\bmaxValue\x12'\n" +
 	"\x0fcatalog_summary\x18F \x01(\bR\x0ecatalogSummary\"h\n" +
 	"\bRoundKey\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x10\n" +
@@ -5548,7 +5897,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x04held\x18\x01 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04held\x12\x16\n" +
 	"\x06valued\x18\x02 \x01(\bR\x06valued\x12\x10\n" +
 	"\x03age\x18\x03 \x01(\x03R\x03age\x12\x1c\n" +
-	"\tundecided\x18\x04 \x01(\x10R\tundecided\"\xb8\x05\n" +
+	"\tundecided\x18\x04 \x01(\x10R\tundecided\"\x88\x06\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12\x12\n" +
@@ -5571,12 +5920,34 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\areports\x18\x11 \x03(\v2\x1c.pairdb.storage.v1.KeyReportR\areports\x12\x18\n" +
 	"\aoverdue\x18\x12 \x01(\bR\aoverdue\x12\x1b\n" +
 	"\tkey_index\x18\x13 \x01(\rR\bkeyIndex\x125\n" +
-	"\amissing\x18\x14 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\amissing\x12K\n" +
-	"\x0fcatalog_summary\x18F \x01(\v2\".pairdb.storage.v1.CatalogResponseR\x0ecatalogSummary\"Q\n" +
+	"\amissing\x18\x14 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\amissing\x124\n" +
+	"\afailure\x18\x15 \x01(\v2\x1a.pairdb.storage.v1.FailureR\afailure\x12\x18\n" +
+	"\aomitted\x18\x16 \x01(\bR\aomitted\x12K\n" +
+	"\x0fcatalog_summary\x18F \x01(\v2\".pairdb.storage.v1.CatalogResponseR\x0ecatalogSummary\"\x87\x01\n" +
 	"\tScanReply\x12\x1a\n" +
 	"\bresponse\x18\x01 \x01(\fR\bresponse\x12\x12\n" +
 	"\x04code\x18\x02 \x01(\rR\x04code\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xd4\x02\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x124\n" +
+	"\afailure\x18\x04 \x01(\v2\x1a.pairdb.storage.v1.FailureR\afailure\"\xab\x02\n" +
+	"\aFailure\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x122\n" +
+	"\x05kinds\x18\x02 \x03(\x0e2\x1c.pairdb.storage.v1.ErrorKindR\x05kinds\x12\x1f\n" +
+	"\vstale_epoch\x18\x03 \x01(\x04R\n" +
+	"staleEpoch\x12;\n" +
+	"\n" +
+	"older_disk\x18\x04 \x01(\v2\x1c.pairdb.storage.v1.OlderDiskR\tolderDisk\x12:\n" +
+	"\tpreempted\x18\x05 \x01(\v2\x1c.pairdb.storage.v1.PreemptedR\tpreempted\x12>\n" +
+	"\fmissing_keys\x18\x06 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\vmissingKeys\"A\n" +
+	"\tOlderDisk\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05known\x18\x02 \x01(\x04R\x05known\"l\n" +
+	"\tPreempted\x12\x14\n" +
+	"\x05above\x18\x01 \x01(\x10R\x05above\x12\x12\n" +
+	"\x04busy\x18\x02 \x01(\bR\x04busy\x12\x18\n" +
+	"\aoverdue\x18\x03 \x01(\bR\aoverdue\x12\x1b\n" +
+	"\tkey_index\x18\x04 \x01(\rR\bkeyIndex\"\xd4\x02\n" +
 	"\aVersion\x12\x1c\n" +
 	"\ttimestamp\x18\x01 \x01(\x10R\ttimestamp\x12\x1b\n" +
 	"\twriter_id\x18\x02 \x01(\tR\bwriterId\x12-\n" +
@@ -5665,7 +6036,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\x9b\x06\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xbd\x06\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -5698,7 +6069,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"maxVisited\x12\x14\n" +
 	"\x05claim\x18\x1e \x01(\x03R\x05claim\x12\x1b\n" +
 	"\tclaim_for\x18\x1f \x01(\x03R\bclaimFor\x12\x18\n" +
-	"\ajournal\x18  \x01(\bR\ajournal\x12\x16\n" +
+	"\ajournal\x18  \x01(\bR\ajournal\x12 \n" +
+	"\vincarnation\x18# \x01(\bR\vincarnation\x12\x16\n" +
 	"\x06digest\x18\" \x01(\bR\x06digest\x12\x16\n" +
 	"\x06tokens\x18! \x03(\x06R\x06tokens\"@\n" +
 	"\x06Moment\x12 \n" +
@@ -5746,11 +6118,14 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06holder\x18\x01 \x01(\tR\x06holder\x12#\n" +
 	"\rfencing_token\x18\x02 \x01(\x10R\ffencingToken\x12\x12\n" +
 	"\x04left\x18\x03 \x01(\x12R\x04left\x12\x14\n" +
-	"\x05value\x18\x04 \x01(\tR\x05value\"\x89\x01\n" +
+	"\x05value\x18\x04 \x01(\tR\x05value\"\xa9\x01\n" +
 	"\x10ChecksumsRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
 	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\x12\x1a\n" +
-	"\bkeyspace\x18\x03 \x01(\tR\bkeyspace\x12\x14\n" +
+	"\bkeyspace\x18\x03 \x01(\tR\bkeyspace\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x04 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
 	"\x05sizes\x18U \x01(\bR\x05sizes\"\x92\x01\n" +
 	"\x11ChecksumsResponse\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\x12>\n" +
@@ -5848,13 +6223,14 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12;\n" +
 	"\arequest\x18\x02 \x01(\v2!.pairdb.storage.v1.ChangesRequestR\arequest\"H\n" +
 	"\rPollsResponse\x127\n" +
-	"\aresults\x18\x01 \x03(\v2\x1d.pairdb.storage.v1.PollResultR\aresults\"\x86\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x1d.pairdb.storage.v1.PollResultR\aresults\"\xbc\x01\n" +
 	"\n" +
 	"PollResult\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12>\n" +
 	"\bresponse\x18\x02 \x01(\v2\".pairdb.storage.v1.ChangesResponseR\bresponse\x12\x12\n" +
 	"\x04code\x18\x03 \x01(\rR\x04code\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xa5\x01\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x124\n" +
+	"\afailure\x18\x05 \x01(\v2\x1a.pairdb.storage.v1.FailureR\afailure\"\xa5\x01\n" +
 	"\x0fChangesResponse\x126\n" +
 	"\achanges\x18\x01 \x03(\v2\x1c.pairdb.storage.v1.KeyChangeR\achanges\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x12\n" +
@@ -5906,10 +6282,13 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tnode_keys\x18\x06 \x01(\x03R\bnodeKeys\x12%\n" +
 	"\x0ekeyspace_bytes\x18\a \x01(\x03R\rkeyspaceBytes\x12\x1f\n" +
 	"\vstale_epoch\x18\b \x01(\x04R\n" +
-	"staleEpoch\"U\n" +
+	"staleEpoch\"u\n" +
 	"\x0eDiscardRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12-\n" +
-	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\"\x11\n" +
+	"\x05spans\x18\x02 \x03(\v2\x17.pairdb.storage.v1.SpanR\x05spans\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\"\x11\n" +
 	"\x0fDiscardResponse\"\x8d\x01\n" +
 	"\rForgetRequest\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1e\n" +
@@ -5967,7 +6346,22 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x12INTENT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTENT_WRITE\x10\x01\x12\x11\n" +
 	"\rINTENT_REPAIR\x10\x02\x12\x12\n" +
-	"\x0eINTENT_PROPOSE\x10\x03*\xfb\x01\n" +
+	"\x0eINTENT_PROPOSE\x10\x03*\x92\x03\n" +
+	"\tErrorKind\x12\x1a\n" +
+	"\x16ERROR_KIND_UNSPECIFIED\x10\x00\x12\"\n" +
+	"\x1eERROR_KIND_REPLICA_UNAVAILABLE\x10\x01\x12\x1f\n" +
+	"\x1bERROR_KIND_REPLICA_REJECTED\x10\x02\x12\x18\n" +
+	"\x14ERROR_KIND_DISK_FULL\x10\x03\x12\x16\n" +
+	"\x12ERROR_KIND_CORRUPT\x10\x04\x12\x1c\n" +
+	"\x18ERROR_KIND_SNAPSHOT_LOST\x10\x05\x12\x1f\n" +
+	"\x1bERROR_KIND_INDEX_INCOMPLETE\x10\x06\x12\x19\n" +
+	"\x15ERROR_KIND_OVERLOADED\x10\a\x12 \n" +
+	"\x1cERROR_KIND_CHANGES_FORGOTTEN\x10\b\x12\x1c\n" +
+	"\x18ERROR_KIND_PROMISES_OPEN\x10\t\x12\x1e\n" +
+	"\x1aERROR_KIND_LARGE_FOR_ROUND\x10\n" +
+	"\x12\x1e\n" +
+	"\x1aERROR_KIND_INVALID_REQUEST\x10\v\x12\x18\n" +
+	"\x14ERROR_KIND_INVARIANT\x10\f*\xe1\x01\n" +
 	"\x04Code\x12\v\n" +
 	"\aCODE_OK\x10\x00\x12\x14\n" +
 	"\x10CODE_UNAVAILABLE\x10\x01\x12\x11\n" +
@@ -5980,8 +6374,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\vCODE_OUTBID\x10\b\x12\x16\n" +
 	"\x12CODE_SNAPSHOT_LOST\x10\t\x12\x15\n" +
 	"\x11CODE_MISSING_KEYS\x10\n" +
-	"\x12\x18\n" +
-	"\x14CODE_LARGE_FOR_ROUND\x10\v2\xa1\x0e\n" +
+	"2\xa1\x0e\n" +
 	"\x0eStorageService\x12W\n" +
 	"\bExchange\x12\".pairdb.storage.v1.ExchangeRequest\x1a#.pairdb.storage.v1.ExchangeResponse(\x010\x01\x12S\n" +
 	"\bDescribe\x12\".pairdb.storage.v1.DescribeRequest\x1a#.pairdb.storage.v1.DescribeResponse\x12S\n" +
@@ -6019,186 +6412,197 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 	return file_internal_storagepb_storage_proto_rawDescData
 }
 
-var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
-	(Code)(0),                     // 2: pairdb.storage.v1.Code
-	(*ExchangeRequest)(nil),       // 3: pairdb.storage.v1.ExchangeRequest
-	(*ExchangeResponse)(nil),      // 4: pairdb.storage.v1.ExchangeResponse
-	(*CoordinatorHello)(nil),      // 5: pairdb.storage.v1.CoordinatorHello
-	(*NodeHello)(nil),             // 6: pairdb.storage.v1.NodeHello
-	(*Operation)(nil),             // 7: pairdb.storage.v1.Operation
-	(*RoundKey)(nil),              // 8: pairdb.storage.v1.RoundKey
-	(*KeyReport)(nil),             // 9: pairdb.storage.v1.KeyReport
-	(*Reply)(nil),                 // 10: pairdb.storage.v1.Reply
-	(*ScanReply)(nil),             // 11: pairdb.storage.v1.ScanReply
-	(*Version)(nil),               // 12: pairdb.storage.v1.Version
-	(*ClockEntry)(nil),            // 13: pairdb.storage.v1.ClockEntry
-	(*DescribeRequest)(nil),       // 14: pairdb.storage.v1.DescribeRequest
-	(*DescribeResponse)(nil),      // 15: pairdb.storage.v1.DescribeResponse
-	(*Coordinators)(nil),          // 16: pairdb.storage.v1.Coordinators
-	(*RollCallRequest)(nil),       // 17: pairdb.storage.v1.RollCallRequest
-	(*RollCallResponse)(nil),      // 18: pairdb.storage.v1.RollCallResponse
-	(*EraseRequest)(nil),          // 19: pairdb.storage.v1.EraseRequest
-	(*EraseResponse)(nil),         // 20: pairdb.storage.v1.EraseResponse
-	(*SizesRequest)(nil),          // 21: pairdb.storage.v1.SizesRequest
-	(*SizesResponse)(nil),         // 22: pairdb.storage.v1.SizesResponse
-	(*Overhead)(nil),              // 23: pairdb.storage.v1.Overhead
-	(*StripRequest)(nil),          // 24: pairdb.storage.v1.StripRequest
-	(*StripResponse)(nil),         // 25: pairdb.storage.v1.StripResponse
-	(*Position)(nil),              // 26: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),           // 27: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),                // 28: pairdb.storage.v1.Moment
-	(*Span)(nil),                  // 29: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),          // 30: pairdb.storage.v1.ScanResponse
-	(*Journal)(nil),               // 31: pairdb.storage.v1.Journal
-	(*BriefItems)(nil),            // 32: pairdb.storage.v1.BriefItems
-	(*ScanItem)(nil),              // 33: pairdb.storage.v1.ScanItem
-	(*Lease)(nil),                 // 34: pairdb.storage.v1.Lease
-	(*ChecksumsRequest)(nil),      // 35: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil),     // 36: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),         // 37: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),         // 38: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),          // 39: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),        // 40: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),       // 41: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),          // 42: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),         // 43: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),        // 44: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),        // 45: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),       // 46: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),        // 47: pairdb.storage.v1.ChangesRequest
-	(*PollsRequest)(nil),          // 48: pairdb.storage.v1.PollsRequest
-	(*Poll)(nil),                  // 49: pairdb.storage.v1.Poll
-	(*PollsResponse)(nil),         // 50: pairdb.storage.v1.PollsResponse
-	(*PollResult)(nil),            // 51: pairdb.storage.v1.PollResult
-	(*ChangesResponse)(nil),       // 52: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 53: pairdb.storage.v1.KeyChange
-	(*OpenPromisesRequest)(nil),   // 54: pairdb.storage.v1.OpenPromisesRequest
-	(*OpenPromisesResponse)(nil),  // 55: pairdb.storage.v1.OpenPromisesResponse
-	(*PromisedKeys)(nil),          // 56: pairdb.storage.v1.PromisedKeys
-	(*ClearRequest)(nil),          // 57: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 58: pairdb.storage.v1.ClearResponse
-	(*PruneRequest)(nil),          // 59: pairdb.storage.v1.PruneRequest
-	(*PruneResponse)(nil),         // 60: pairdb.storage.v1.PruneResponse
-	(*DiscardRequest)(nil),        // 61: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 62: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 63: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 64: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 65: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 66: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 67: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 68: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 69: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 70: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 71: pairdb.storage.v1.CloseSnapshotResponse
+	(ErrorKind)(0),                // 2: pairdb.storage.v1.ErrorKind
+	(Code)(0),                     // 3: pairdb.storage.v1.Code
+	(*ExchangeRequest)(nil),       // 4: pairdb.storage.v1.ExchangeRequest
+	(*ExchangeResponse)(nil),      // 5: pairdb.storage.v1.ExchangeResponse
+	(*CoordinatorHello)(nil),      // 6: pairdb.storage.v1.CoordinatorHello
+	(*NodeHello)(nil),             // 7: pairdb.storage.v1.NodeHello
+	(*Operation)(nil),             // 8: pairdb.storage.v1.Operation
+	(*RoundKey)(nil),              // 9: pairdb.storage.v1.RoundKey
+	(*KeyReport)(nil),             // 10: pairdb.storage.v1.KeyReport
+	(*Reply)(nil),                 // 11: pairdb.storage.v1.Reply
+	(*ScanReply)(nil),             // 12: pairdb.storage.v1.ScanReply
+	(*Failure)(nil),               // 13: pairdb.storage.v1.Failure
+	(*OlderDisk)(nil),             // 14: pairdb.storage.v1.OlderDisk
+	(*Preempted)(nil),             // 15: pairdb.storage.v1.Preempted
+	(*Version)(nil),               // 16: pairdb.storage.v1.Version
+	(*ClockEntry)(nil),            // 17: pairdb.storage.v1.ClockEntry
+	(*DescribeRequest)(nil),       // 18: pairdb.storage.v1.DescribeRequest
+	(*DescribeResponse)(nil),      // 19: pairdb.storage.v1.DescribeResponse
+	(*Coordinators)(nil),          // 20: pairdb.storage.v1.Coordinators
+	(*RollCallRequest)(nil),       // 21: pairdb.storage.v1.RollCallRequest
+	(*RollCallResponse)(nil),      // 22: pairdb.storage.v1.RollCallResponse
+	(*EraseRequest)(nil),          // 23: pairdb.storage.v1.EraseRequest
+	(*EraseResponse)(nil),         // 24: pairdb.storage.v1.EraseResponse
+	(*SizesRequest)(nil),          // 25: pairdb.storage.v1.SizesRequest
+	(*SizesResponse)(nil),         // 26: pairdb.storage.v1.SizesResponse
+	(*Overhead)(nil),              // 27: pairdb.storage.v1.Overhead
+	(*StripRequest)(nil),          // 28: pairdb.storage.v1.StripRequest
+	(*StripResponse)(nil),         // 29: pairdb.storage.v1.StripResponse
+	(*Position)(nil),              // 30: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),           // 31: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),                // 32: pairdb.storage.v1.Moment
+	(*Span)(nil),                  // 33: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),          // 34: pairdb.storage.v1.ScanResponse
+	(*Journal)(nil),               // 35: pairdb.storage.v1.Journal
+	(*BriefItems)(nil),            // 36: pairdb.storage.v1.BriefItems
+	(*ScanItem)(nil),              // 37: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),                 // 38: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),      // 39: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil),     // 40: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),         // 41: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),         // 42: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),          // 43: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),        // 44: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 45: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 46: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 47: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 48: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 49: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 50: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 51: pairdb.storage.v1.ChangesRequest
+	(*PollsRequest)(nil),          // 52: pairdb.storage.v1.PollsRequest
+	(*Poll)(nil),                  // 53: pairdb.storage.v1.Poll
+	(*PollsResponse)(nil),         // 54: pairdb.storage.v1.PollsResponse
+	(*PollResult)(nil),            // 55: pairdb.storage.v1.PollResult
+	(*ChangesResponse)(nil),       // 56: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 57: pairdb.storage.v1.KeyChange
+	(*OpenPromisesRequest)(nil),   // 58: pairdb.storage.v1.OpenPromisesRequest
+	(*OpenPromisesResponse)(nil),  // 59: pairdb.storage.v1.OpenPromisesResponse
+	(*PromisedKeys)(nil),          // 60: pairdb.storage.v1.PromisedKeys
+	(*ClearRequest)(nil),          // 61: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 62: pairdb.storage.v1.ClearResponse
+	(*PruneRequest)(nil),          // 63: pairdb.storage.v1.PruneRequest
+	(*PruneResponse)(nil),         // 64: pairdb.storage.v1.PruneResponse
+	(*DiscardRequest)(nil),        // 65: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 66: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 67: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 68: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 69: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 70: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 71: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 72: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 73: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 74: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 75: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
-	5,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
-	7,  // 1: pairdb.storage.v1.ExchangeRequest.operations:type_name -> pairdb.storage.v1.Operation
-	6,  // 2: pairdb.storage.v1.ExchangeResponse.hello:type_name -> pairdb.storage.v1.NodeHello
-	10, // 3: pairdb.storage.v1.ExchangeResponse.replies:type_name -> pairdb.storage.v1.Reply
+	6,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
+	8,  // 1: pairdb.storage.v1.ExchangeRequest.operations:type_name -> pairdb.storage.v1.Operation
+	7,  // 2: pairdb.storage.v1.ExchangeResponse.hello:type_name -> pairdb.storage.v1.NodeHello
+	11, // 3: pairdb.storage.v1.ExchangeResponse.replies:type_name -> pairdb.storage.v1.Reply
 	0,  // 4: pairdb.storage.v1.Operation.kind:type_name -> pairdb.storage.v1.Kind
 	1,  // 5: pairdb.storage.v1.Operation.intent:type_name -> pairdb.storage.v1.Intent
-	12, // 6: pairdb.storage.v1.Operation.version:type_name -> pairdb.storage.v1.Version
-	8,  // 7: pairdb.storage.v1.Operation.round_keys:type_name -> pairdb.storage.v1.RoundKey
-	12, // 8: pairdb.storage.v1.RoundKey.version:type_name -> pairdb.storage.v1.Version
-	12, // 9: pairdb.storage.v1.KeyReport.held:type_name -> pairdb.storage.v1.Version
-	2,  // 10: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
-	12, // 11: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
-	11, // 12: pairdb.storage.v1.Reply.scan:type_name -> pairdb.storage.v1.ScanReply
-	9,  // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
-	8,  // 14: pairdb.storage.v1.Reply.missing:type_name -> pairdb.storage.v1.RoundKey
-	41, // 15: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
-	13, // 16: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	29, // 17: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
-	16, // 18: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
-	16, // 19: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
-	23, // 20: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
-	26, // 21: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	29, // 22: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	28, // 23: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	33, // 24: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	26, // 25: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	28, // 26: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	32, // 27: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
-	31, // 28: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
-	26, // 29: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	12, // 30: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	34, // 31: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	29, // 32: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	37, // 33: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	38, // 34: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	39, // 35: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	38, // 36: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	39, // 37: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	42, // 38: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	42, // 39: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	49, // 40: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
-	47, // 41: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
-	51, // 42: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
-	52, // 43: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
-	53, // 44: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	56, // 45: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
-	8,  // 46: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
-	38, // 47: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	29, // 48: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	29, // 49: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	28, // 50: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	28, // 51: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	67, // 52: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	67, // 53: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	3,  // 54: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	14, // 55: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	17, // 56: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
-	21, // 57: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	24, // 58: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	27, // 59: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	35, // 60: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	40, // 61: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	43, // 62: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	45, // 63: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	47, // 64: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	48, // 65: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
-	3,  // 66: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
-	54, // 67: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
-	57, // 68: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	59, // 69: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	61, // 70: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	63, // 71: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	19, // 72: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	65, // 73: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	68, // 74: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	70, // 75: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	4,  // 76: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	15, // 77: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	18, // 78: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
-	22, // 79: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	25, // 80: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	30, // 81: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	36, // 82: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	41, // 83: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	44, // 84: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	46, // 85: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	52, // 86: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	50, // 87: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
-	4,  // 88: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
-	55, // 89: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
-	58, // 90: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	60, // 91: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	62, // 92: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	64, // 93: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	20, // 94: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	66, // 95: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	69, // 96: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	71, // 97: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	76, // [76:98] is the sub-list for method output_type
-	54, // [54:76] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	16, // 6: pairdb.storage.v1.Operation.version:type_name -> pairdb.storage.v1.Version
+	9,  // 7: pairdb.storage.v1.Operation.round_keys:type_name -> pairdb.storage.v1.RoundKey
+	16, // 8: pairdb.storage.v1.RoundKey.version:type_name -> pairdb.storage.v1.Version
+	16, // 9: pairdb.storage.v1.KeyReport.held:type_name -> pairdb.storage.v1.Version
+	3,  // 10: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
+	16, // 11: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
+	12, // 12: pairdb.storage.v1.Reply.scan:type_name -> pairdb.storage.v1.ScanReply
+	10, // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
+	9,  // 14: pairdb.storage.v1.Reply.missing:type_name -> pairdb.storage.v1.RoundKey
+	13, // 15: pairdb.storage.v1.Reply.failure:type_name -> pairdb.storage.v1.Failure
+	45, // 16: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
+	13, // 17: pairdb.storage.v1.ScanReply.failure:type_name -> pairdb.storage.v1.Failure
+	2,  // 18: pairdb.storage.v1.Failure.kinds:type_name -> pairdb.storage.v1.ErrorKind
+	14, // 19: pairdb.storage.v1.Failure.older_disk:type_name -> pairdb.storage.v1.OlderDisk
+	15, // 20: pairdb.storage.v1.Failure.preempted:type_name -> pairdb.storage.v1.Preempted
+	9,  // 21: pairdb.storage.v1.Failure.missing_keys:type_name -> pairdb.storage.v1.RoundKey
+	17, // 22: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
+	33, // 23: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	20, // 24: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
+	20, // 25: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
+	27, // 26: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
+	30, // 27: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	33, // 28: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	32, // 29: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	37, // 30: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	30, // 31: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	32, // 32: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	36, // 33: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	35, // 34: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
+	30, // 35: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	16, // 36: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	38, // 37: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	33, // 38: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	41, // 39: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	42, // 40: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	43, // 41: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	42, // 42: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	43, // 43: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	46, // 44: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	46, // 45: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	53, // 46: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	51, // 47: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	55, // 48: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	56, // 49: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	13, // 50: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
+	57, // 51: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	60, // 52: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
+	9,  // 53: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
+	42, // 54: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	33, // 55: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	33, // 56: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	32, // 57: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	32, // 58: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	71, // 59: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	71, // 60: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	4,  // 61: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	18, // 62: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	21, // 63: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
+	25, // 64: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	28, // 65: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	31, // 66: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	39, // 67: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	44, // 68: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	47, // 69: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	49, // 70: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	51, // 71: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	52, // 72: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	4,  // 73: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
+	58, // 74: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
+	61, // 75: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	63, // 76: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	65, // 77: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	67, // 78: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	23, // 79: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	69, // 80: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	72, // 81: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	74, // 82: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	5,  // 83: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	19, // 84: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	22, // 85: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
+	26, // 86: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	29, // 87: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	34, // 88: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	40, // 89: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	45, // 90: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	48, // 91: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	50, // 92: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	56, // 93: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	54, // 94: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	5,  // 95: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
+	59, // 96: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
+	62, // 97: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	64, // 98: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	66, // 99: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	68, // 100: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	24, // 101: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	70, // 102: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	73, // 103: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	75, // 104: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	83, // [83:105] is the sub-list for method output_type
+	61, // [61:83] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -6206,14 +6610,14 @@ func file_internal_storagepb_storage_proto_init() {
 	if File_internal_storagepb_storage_proto != nil {
 		return
 	}
-	file_internal_storagepb_storage_proto_msgTypes[37].OneofWrappers = []any{}
+	file_internal_storagepb_storage_proto_msgTypes[40].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   69,
+			NumEnums:      4,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -57,6 +57,8 @@ const (
 //
 // The protocol has no version of its own. An epoch includes the cluster version, and
 // a node rejects the calls of a version that it does not support.
+//
+// A unary call that the node fails has an encoded Failure in the trailer pairdb-failure-bin.
 type StorageServiceClient interface {
 	// Exchange carries operations on keys, and short scans. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of
@@ -87,9 +89,9 @@ type StorageServiceClient interface {
 	Polls(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PollsRequest, PollsResponse], error)
 	// LargeRound carries one operation of a recovery that is too large for Exchange. After the hellos, each request has
 	// one operation with the next round_keys, and the first one also has all other fields. The node starts the operation
-	// once it is complete. Each response has one reply with the next reports. It needs cluster version 5.
+	// once it is complete. Each response has one reply with the next reports.
 	LargeRound(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExchangeRequest, ExchangeResponse], error)
-	// OpenPromises lists the node's multi-key promises. It needs cluster version 5.
+	// OpenPromises lists the node's multi-key promises.
 	OpenPromises(ctx context.Context, in *OpenPromisesRequest, opts ...grpc.CallOption) (*OpenPromisesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(ctx context.Context, in *ClearRequest, opts ...grpc.CallOption) (*ClearResponse, error)
@@ -358,6 +360,8 @@ func (c *storageServiceClient) CloseSnapshot(ctx context.Context, in *CloseSnaps
 //
 // The protocol has no version of its own. An epoch includes the cluster version, and
 // a node rejects the calls of a version that it does not support.
+//
+// A unary call that the node fails has an encoded Failure in the trailer pairdb-failure-bin.
 type StorageServiceServer interface {
 	// Exchange carries operations on keys, and short scans. The first message of each side
 	// contains only its hello. After that, the coordinator sends batches of
@@ -388,9 +392,9 @@ type StorageServiceServer interface {
 	Polls(grpc.BidiStreamingServer[PollsRequest, PollsResponse]) error
 	// LargeRound carries one operation of a recovery that is too large for Exchange. After the hellos, each request has
 	// one operation with the next round_keys, and the first one also has all other fields. The node starts the operation
-	// once it is complete. Each response has one reply with the next reports. It needs cluster version 5.
+	// once it is complete. Each response has one reply with the next reports.
 	LargeRound(grpc.BidiStreamingServer[ExchangeRequest, ExchangeResponse]) error
-	// OpenPromises lists the node's multi-key promises. It needs cluster version 5.
+	// OpenPromises lists the node's multi-key promises.
 	OpenPromises(context.Context, *OpenPromisesRequest) (*OpenPromisesResponse, error)
 	// Clear deletes everything on a disk that is an older copy.
 	Clear(context.Context, *ClearRequest) (*ClearResponse, error)

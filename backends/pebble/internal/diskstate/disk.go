@@ -47,7 +47,7 @@ func (s State) Lacks(position uint64) bool {
 	return position > s.resumed && (position < s.first || position > s.Synced)
 }
 
-// Raise returns the state after coord.Replica.Advance. changed says whether data was written since
+// Raise returns the state after a coord.RaiseGenerationRequest. changed says whether data was written since
 // Generation last rose. A minGeneration above 0 declares the disk valid again, whatever commits the disk has lost.
 func (s State) Raise(expected, minGeneration uint64, changed bool) (State, error) {
 	if minGeneration == 0 {

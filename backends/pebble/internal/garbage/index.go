@@ -45,7 +45,7 @@ type schedule struct {
 	time int64 // time is in Unix nanoseconds, and is not negative.
 }
 
-// scheduleOf must give an entry to every version that coord.Scanner.FindGarbage may list.
+// scheduleOf must give an entry to every version that a coord.GarbageRequest may list.
 func scheduleOf(key string, head *coord.Head) schedule {
 	switch {
 	case !head.Exists() || coord.IsStampedKey(key):

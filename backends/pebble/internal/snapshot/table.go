@@ -1,4 +1,4 @@
-// Package snapshot keeps the snapshots that a storage node takes for backups (see coord.Snapshotter).
+// Package snapshot keeps the snapshots that a storage node takes for backups (see coord.HoldRequest).
 //
 // A Table holds the open snapshots, in memory. A History remembers on disk which snapshots belong to the disk's past.
 // Pins keeps the placeholders that the next incremental backup must see.

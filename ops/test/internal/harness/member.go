@@ -184,14 +184,14 @@ func (m *Member) dialNode() *storage.Client {
 func (m *Member) Describe() (coord.NodeDescription, error) {
 	node := m.dialNode()
 	defer node.Close()
-	return node.Describe(m.T.Context())
+	return coord.Describe(m.T.Context(), node)
 }
 
 // Topology returns the topology that the storage node holds.
 func (m *Member) Topology() (coord.Topology, error) {
 	node := m.dialNode()
 	defer node.Close()
-	catalog, err := node.Catalog(m.T.Context(), coord.CatalogRequest{})
+	catalog, err := coord.Ask(m.T.Context(), node, coord.Header{}, coord.CatalogRequest{})
 	if err != nil {
 		return coord.Topology{}, err
 	}

@@ -170,7 +170,7 @@ func wantStampedKeys(t *testing.T, node coord.Replica, was observed) {
 		t.Errorf("the node has %d stamped keys, want a record and a receipt", stamped)
 	}
 	harness.Eventually(t, harness.StartTimeout, func() error { // The node finds the keyspaces in the background.
-		got := must.Value(node.Forget(t.Context(), coord.ForgetRequest{}))(t)
+		got := must.Value(coord.Ask(t.Context(), node, coord.Header{}, coord.ForgetRequest{}))(t)
 		if got.Horizon < was.Horizon || len(got.Keyspaces) != 1 {
 			return fmt.Errorf("got %+v, want one keyspace and the horizon %d", got, was.Horizon)
 		}
@@ -222,8 +222,8 @@ func (c caller) Done(call *coord.Call) { c <- call }
 // headsOf returns what a node holds, by key.
 func headsOf(t *testing.T, node coord.Replica) map[string]coord.Head {
 	heads := map[string]coord.Head{}
-	for _, item := range must.Value(node.Scan(t.Context(), coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(
-		t).Items {
+	scan := coord.ScanRequest{Span: ring.Everything(), Limit: 1000}
+	for _, item := range must.Value(coord.Ask(t.Context(), node, coord.Header{}, scan))(t).Items {
 		heads[item.Position.Key] = item.Head
 	}
 	return heads
@@ -239,15 +239,14 @@ func TestDataDirectoryGetsItsIndexByName(t *testing.T) {
 		}))(t)
 		defer node.Close()
 		want := map[string][]string{}
-		for _, item := range must.Value(node.Scan(t.Context(),
-			coord.ScanRequest{Span: ring.Everything(), Limit: 1000}))(
-			t).Items {
+		scan := coord.ScanRequest{Span: ring.Everything(), Limit: 1000}
+		for _, item := range must.Value(coord.Ask(t.Context(), node, coord.Header{}, scan))(t).Items {
 			want[item.Position.Keyspace] = append(want[item.Position.Keyspace], item.Position.Key)
 		}
 		for keyspace, keys := range want {
 			var page coord.ScanPage
 			harness.Eventually(t, harness.StartTimeout, func() (err error) {
-				page, err = node.List(t.Context(), coord.ListRequest{
+				page, err = coord.Ask(t.Context(), node, coord.Header{}, coord.ListRequest{
 					Keyspace: keyspace, Order: coord.ByName, Limit: 1000,
 				})
 				return err

@@ -162,7 +162,8 @@ func (r *recording) writeStamped() {
 	node := must.Value(storage.Dial(storage.Options{Address: r.nodes[0].GRPC}))(r.T)
 	defer node.Close()
 	harness.Eventually(r.T, harness.StartTimeout, func() error {
-		r.observed.Horizon = must.Value(node.Forget(r.Context(), coord.ForgetRequest{}))(r.T).Horizon
+		read := coord.ForgetRequest{}
+		r.observed.Horizon = must.Value(coord.Ask(r.Context(), node, coord.Header{}, read))(r.T).Horizon
 		if r.observed.Horizon == 0 {
 			return errors.New("the node has no horizon")
 		}

@@ -34,8 +34,8 @@ func wantVersion5(t *testing.T, client pb.CoordinatorServiceClient) {
 }
 
 // wantPromise checks that a node has read its multi-key promise from the disk.
-func wantPromise(t *testing.T, node coord.PromiseLister) {
-	open := must.Value(node.OpenPromises(t.Context(), coord.PromisesRequest{}))(t)
+func wantPromise(t *testing.T, node coord.Asker) {
+	open := must.Value(coord.Ask(t.Context(), node, coord.Header{}, coord.PromisesRequest{}))(t)
 	names := func(promised coord.PromisedKeys) bool {
 		named := func(k coord.RoundKey, name string) bool { return k.Key == name }
 		return slices.EqualFunc(promised.Keys, promisedKeys(), named)

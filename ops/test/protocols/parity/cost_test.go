@@ -104,7 +104,8 @@ func (s *scale) total() cost {
 	}
 	tenant, _ := s.Engine().Tenants.KnownTenant(cluster.Tenant)
 	for _, n := range s.Nodes() {
-		sizes, err := n.Store().Sizes(s.Context(), []string{tenant.Keyspace})
+		measure := coord.SizesRequest{Keyspaces: []string{tenant.Keyspace}}
+		sizes, err := coord.Ask(s.Context(), n.Store(), coord.Header{}, measure)
 		must.Succeed(s.t, err)
 		c.kept += sizes[0].Live + sizes[0].LeasesAndReceipts + sizes[0].Tombstones + sizes[0].Transient
 	}

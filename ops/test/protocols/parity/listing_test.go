@@ -343,13 +343,15 @@ type orders struct {
 	byName, byToken *atomic.Int64
 }
 
-func (o orders) List(ctx context.Context, r coord.ListRequest) (coord.ScanPage, error) {
-	if r.Order == coord.ByToken {
-		o.byToken.Add(1)
-	} else {
-		o.byName.Add(1)
+func (o orders) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	if req, ok := req.(coord.ListRequest); ok {
+		if req.Order == coord.ByToken {
+			o.byToken.Add(1)
+		} else {
+			o.byName.Add(1)
+		}
 	}
-	return o.Replica.List(ctx, r)
+	return o.Replica.Ask(ctx, h, req)
 }
 
 func TestWhatUsesTheIndex(t *testing.T) {

@@ -45,14 +45,8 @@ type countingReplica struct {
 	*scanCounts
 }
 
-func (c countingReplica) List(ctx context.Context, req coord.ListRequest) (coord.ScanPage, error) {
-	return c.list(ctx, req, c.Replica.List)
-}
-
-func (c countingReplica) ClaimRange(
-	ctx context.Context, req coord.ListRequest, claim coord.Claim,
-) (coord.ScanPage, error) {
-	return c.list(ctx, req, cluster.Claiming(c.Replica, claim))
+func (c countingReplica) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
+	return cluster.AroundListings(ctx, c.Replica, h, req, c.list)
 }
 
 func (c countingReplica) list(

@@ -1,4 +1,4 @@
-// Package fakenode has methods of coord.Replica for the models of storage nodes in tests of single keys.
+// Package fakenode serves the requests to the models of storage nodes in tests of single keys.
 package fakenode
 
 import (
@@ -7,48 +7,40 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Empty responds to the calls for many keys, and for the summary of the catalog, as a node that holds nothing.
-type Empty struct{}
+// Empty responds to requests as a node that holds nothing.
+type Empty struct{ ID string }
 
-// CatalogSummary returns that of no catalog.
-func (Empty) CatalogSummary(context.Context) (coord.CatalogSummary, error) {
-	return coord.CatalogSummary{}, nil
+// Ask implements coord.Asker. The requests of watches, backups and erasure fail.
+func (e Empty) Ask(_ context.Context, _ coord.Header, req coord.NodeRequest) (any, error) {
+	switch req := req.(type) {
+	case coord.DescribeRequest:
+		return coord.NodeDescription{ID: e.ID, UUID: e.ID, Generation: 1, Supports: coord.SupportedVersions()}, nil
+	case coord.SizesRequest:
+		return make([]coord.Usage, len(req.Keyspaces)), nil
+	case coord.ChecksumRequest:
+		return make([]coord.SpanChecksums, len(req.Spans)), nil
+	case coord.PruneRequest:
+		return nil, coord.ErrIndexIncomplete
+	case coord.CatalogRequest:
+		return coord.CatalogResponse{}, nil
+	case coord.CatalogSummaryRequest:
+		return coord.CatalogSummary{}, nil
+	case coord.PromisesRequest:
+		return coord.OpenPromises{}, nil
+	case coord.ForgetRequest:
+		return coord.ForgetResponse{}, nil
+	case coord.JournalRequest:
+		return []coord.JournalEntry{}, nil
+	case coord.LowWaterMarksRequest:
+		return []coord.LowWaterMark{}, nil
+	case coord.Request[coord.ScanPage]:
+		return coord.ScanPage{}, nil
+	case coord.Request[coord.Done]:
+		return coord.Done{}, nil
+	case coord.Request[uint64]:
+		return uint64(1), nil
+	case coord.Request[bool]:
+		return false, nil
+	}
+	return nil, coord.ErrReplicaUnavailable
 }
-
-// OpenPromises finds none.
-func (Empty) OpenPromises(context.Context, coord.PromisesRequest) (coord.OpenPromises, error) {
-	return coord.OpenPromises{}, nil
-}
-
-// Scan finds nothing.
-func (Empty) Scan(context.Context, coord.ScanRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, nil
-}
-
-// List finds nothing.
-func (Empty) List(context.Context, coord.ListRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, nil
-}
-
-// ClaimRange finds nothing.
-func (Empty) ClaimRange(context.Context, coord.ListRequest, coord.Claim) (coord.ScanPage, error) {
-	return coord.ScanPage{}, nil
-}
-
-// FindGarbage finds nothing.
-func (Empty) FindGarbage(context.Context, coord.GarbageRequest) (coord.ScanPage, error) {
-	return coord.ScanPage{}, nil
-}
-
-// Journal finds nothing.
-func (Empty) Journal(context.Context, coord.JournalRequest) ([]coord.JournalEntry, error) {
-	return nil, nil
-}
-
-// Incarnation is always 1.
-func (Empty) Incarnation(context.Context, uint64, uint64) (uint64, error) {
-	return 1, nil
-}
-
-// EndClaims does nothing.
-func (Empty) EndClaims(context.Context, string, coord.Since) error { return nil }
