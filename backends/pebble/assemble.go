@@ -124,14 +124,14 @@ func (n *Node) assembleCalls(m memory) {
 		epoch: n.epoch, promises: n.multiKey, claims: &n.claims,
 		queue: n.calls.reads, running: &n.running,
 	}
-	group := &group{
+	batch := &batch{
 		records: n.records, epoch: n.epoch, catalog: n.catalog, horizon: n.horizon, promises: n.promises,
 		lowWaterMarks: n.lowWaterMarks, pins: n.pins, claims: &n.claims, space: n.space, checker: n.turn.checker,
 		read: n.readers.read, wall: n.opts.Wall, maxClockOffset: n.opts.MaxClockOffset,
 		multiKey: n.multiKey, byKey: map[coord.Position]int{},
 	}
 	n.committer = &committer{
-		queue: n.calls.writes, maxBytes: int64(m.memTable / 4), turn: n.turn, group: group, epoch: n.epoch,
+		queue: n.calls.writes, maxBytes: int64(m.memTable / 4), turn: n.turn, batch: batch, epoch: n.epoch,
 	}
-	n.calls.inFlight = []*inFlight{&n.readers.inFlight, &group.inFlight}
+	n.calls.inFlight = []*inFlight{&n.readers.inFlight, &batch.inFlight}
 }

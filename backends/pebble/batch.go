@@ -13,9 +13,9 @@ import (
 	"github.com/pairdb/coordinator/coord/acceptor"
 )
 
-// group accepts or rejects the waiting applies, drops, Paxos prepares and multi-key rounds (group_round.go), and
+// batch accepts or rejects the waiting applies, drops, Paxos prepares and multi-key rounds (batch_round.go), and
 // commits them together (group commit). Only the committer uses it.
-type group struct {
+type batch struct {
 	records       *records
 	epoch         *epochState
 	catalog       *catalog
@@ -44,7 +44,7 @@ type group struct {
 // response is what a call receives once the commit is durable.
 type response struct {
 	change int // change is the index in writer.changes, for a call that writes or removes a key.
-	// held is the key's version. For a prepare, that includes the earlier writes of the group, and otherwise all.
+	// held is the key's version. For a prepare, that includes the earlier writes of the batch, and otherwise all.
 	held *entry
 
 	// The remaining fields are set for a prepare.
@@ -56,88 +56,88 @@ type response struct {
 }
 
 // commit decides on calls, commits their changes, and finishes them. No call is ahead of the node's epoch.
-func (g *group) commit(t *turn, calls []*coord.Call) {
+func (b *batch) commit(t *turn, calls []*coord.Call) {
 	err := t.commit(writes, func(w *writer) error {
-		g.decideAll(w, calls, &t.stall)
-		// Once the batch has its own copy of the values, another goroutine may finish the calls. So their deadlines
+		b.decideAll(w, calls, &t.stall)
+		// Once Pebble has its own copy of the values, another goroutine may finish the calls. So their deadlines
 		// hold even if the disk hangs.
-		w.sealed = func() { g.inFlight.set(g.waiting) }
+		w.sealed = func() { b.inFlight.set(b.waiting) }
 		return nil
 	})
 
-	for i := range g.responses {
-		call := g.inFlight.take(i)
+	for i := range b.responses {
+		call := b.inFlight.take(i)
 		if call == nil {
 			continue // The call's deadline, or the node's failure, has finished it already.
 		}
 		if err == nil {
-			g.fillResponse(call, &g.responses[i], t.now)
+			b.fillResponse(call, &b.responses[i], t.now)
 		}
 		call.Finish(err)
 	}
 
-	g.inFlight.set(nil)
-	clear(g.byKey)
-	g.waiting = emptied(g.waiting)
-	g.responses = emptied(g.responses)
+	b.inFlight.set(nil)
+	clear(b.byKey)
+	b.waiting = emptied(b.waiting)
+	b.responses = emptied(b.responses)
 }
 
 // decideAll finishes each call, or makes it wait for the commit.
-func (g *group) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) {
+func (b *batch) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) {
 	now := time.Now()
-	wall := g.wall()
-	g.prefetcher = prefetcher{records: g.records, stall: stall, now: now}
+	wall := b.wall()
+	b.prefetcher = prefetcher{records: b.records, stall: stall, now: now}
 
 	var size int64
 	for i, call := range calls {
-		g.prefetcher.remaining = calls[i:]
+		b.prefetcher.remaining = calls[i:]
 		switch {
 		case call.Kind == coord.CallHead || call.Kind == coord.CallRead:
 			// The read was queued here only to have its epoch stored, which is done. read checks the deadline itself.
-			g.read(call)
+			b.read(call)
 		case call.Kind == coord.CallReleaseKeys:
 			// Even a late release spares the keys a recovery.
-			if err := g.release(w, call); err != nil {
+			if err := b.release(w, call); err != nil {
 				call.Finish(err)
 			}
 		case expired(call, now):
 			call.Finish(errLate)
 		default:
 			size += callBytes(call)
-			if err := g.decide(w, call, wall); err != nil {
+			if err := b.decide(w, call, wall); err != nil {
 				call.Finish(err)
 			}
 		}
 	}
-	g.prefetcher = prefetcher{}
+	b.prefetcher = prefetcher{}
 
 	if !w.Empty() {
-		g.multiKey.removeEnded(w)
+		b.multiKey.removeEnded(w)
 	}
-	if len(g.waiting) > 0 {
-		g.space.Write(size) // A burst of writes could fill the disk between two periodic measurements.
+	if len(b.waiting) > 0 {
+		b.space.Write(size) // A burst of writes could fill the disk between two periodic measurements.
 	}
-	for i, call := range g.waiting {
+	for i, call := range b.waiting {
 		if call.Kind == coord.CallApply || call.Kind == coord.CallDrop {
-			g.responses[i].held = w.changes[g.responses[i].change].after
+			b.responses[i].held = w.changes[b.responses[i].change].after
 		}
 	}
 }
 
 // decide handles an apply, a drop, a prepare or an accept. It either makes the call wait for the commit, or finishes
 // it at once. If decide returns an error, the caller must finish the call.
-func (g *group) decide(w *writer, call *coord.Call, wall time.Time) error {
+func (b *batch) decide(w *writer, call *coord.Call, wall time.Time) error {
 	if hasRound(call) {
-		return g.decideRound(w, call)
+		return b.decideRound(w, call)
 	}
-	if err := g.checkCall(call, w.now); err != nil {
+	if err := b.checkCall(call, w.now); err != nil {
 		return err
 	}
 	key := coord.Position{Token: call.Token, Keyspace: call.Keyspace, Key: call.Key}
-	if err := g.multiKey.Guard(call, &key, w.now.Clock); err != nil {
+	if err := b.multiKey.Guard(call, &key, w.now.Clock); err != nil {
 		return err
 	}
-	state, err := g.stateOf(w, call, 0)
+	state, err := b.stateOf(w, call, 0)
 	if err != nil {
 		return err
 	}
@@ -146,13 +146,13 @@ func (g *group) decide(w *writer, call *coord.Call, wall time.Time) error {
 	var changesKey bool
 	switch call.Kind {
 	case coord.CallPrepare:
-		return g.prepare(w, call, &key, state)
+		return b.prepare(w, call, &key, state)
 	case coord.CallDrop:
 		// A version that has arrived since the caller chose the key must survive.
 		changesKey = current.head.Compare(&call.Version.Head) == 0
 	default:
 		// An apply changes the key only if its version is higher than the current one.
-		changesKey, err = g.accept(w, call, &key, state, wall)
+		changesKey, err = b.accept(w, call, &key, state, wall)
 		if err != nil {
 			return err
 		}
@@ -160,10 +160,10 @@ func (g *group) decide(w *writer, call *coord.Call, wall time.Time) error {
 
 	switch {
 	case changesKey:
-		return g.stage(w, call, state, wall)
+		return b.stage(w, call, state, wall)
 	case state.staged:
 		// The response names a version of this commit, which a crash could still lose.
-		g.respondAfterCommit(call, response{change: state.change})
+		b.respondAfterCommit(call, response{change: state.change})
 	default:
 		// The current version is durable already. A positive age tells the caller that nothing has changed.
 		call.Held = coord.Version{Head: current.head}
@@ -174,25 +174,25 @@ func (g *group) decide(w *writer, call *coord.Call, wall time.Time) error {
 }
 
 // respondAfterCommit makes a call wait until the commit is durable.
-func (g *group) respondAfterCommit(call *coord.Call, r response) {
-	g.waiting = append(g.waiting, call)
-	g.responses = append(g.responses, r)
+func (b *batch) respondAfterCommit(call *coord.Call, r response) {
+	b.waiting = append(b.waiting, call)
+	b.responses = append(b.responses, r)
 }
 
 // checkCall makes the checks of an apply, a drop or a prepare that do not depend on the key's version.
-func (g *group) checkCall(call *coord.Call, now coord.Moment) error {
-	if err := g.checkSender(call, now); err != nil {
+func (b *batch) checkCall(call *coord.Call, now coord.Moment) error {
+	if err := b.checkSender(call, now); err != nil {
 		return err
 	}
 	if err := checkMutation(call); err != nil {
 		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
-	return g.horizon.admit(call)
+	return b.horizon.admit(call)
 }
 
 // checkSender rejects a call that was sent under an earlier ring, or too long ago.
-func (g *group) checkSender(call *coord.Call, now coord.Moment) error {
-	if err := g.epoch.check(call.Epoch); err != nil {
+func (b *batch) checkSender(call *coord.Call, now coord.Moment) error {
+	if err := b.epoch.check(call.Epoch); err != nil {
 		return err
 	}
 	return checkAge(call, now)
@@ -228,7 +228,7 @@ func checkAge(call *coord.Call, now coord.Moment) error {
 	return nil
 }
 
-// keyState is a key as the next call of a group must see it: with the effects of the group's earlier calls.
+// keyState is a key as the next call of a batch must see it: with the effects of the batch's earlier calls.
 type keyState struct {
 	current  *entry
 	lowWater int64 // lowWater is the timestamp that a new version must exceed.
@@ -243,7 +243,7 @@ func (s *keyState) shortValue(w *writer) (value []byte, included bool) {
 	case s.current.size > coord.ShortValueBytes:
 		return nil, false
 	case s.staged:
-		// A staged value belongs to an earlier call of the group, whose caller may reuse it before this call ends.
+		// A staged value belongs to an earlier call of the batch, whose caller may reuse it before this call ends.
 		return bytes.Clone(w.changes[s.change].value), true
 	}
 	return s.current.value, s.current.loaded // The lookup has made a copy for this call.
@@ -258,16 +258,16 @@ func (s *keyState) changeSoFar(w *writer) change {
 }
 
 // stateOf finds a call's key number i among the staged changes, or else among the committed keys.
-func (g *group) stateOf(w *writer, call *coord.Call, i int) (keyState, error) {
+func (b *batch) stateOf(w *writer, call *coord.Call, i int) (keyState, error) {
 	key := positionOf(call, i)
-	lowWater := g.lowWaterMarks.of(key.Token)
-	if at, staged := g.byKey[key]; staged {
+	lowWater := b.lowWaterMarks.of(key.Token)
+	if at, staged := b.byKey[key]; staged {
 		ch := &w.changes[at]
 		// A drop in this commit has not raised the range's mark yet, but must keep older versions out already.
 		return keyState{current: ch.after, lowWater: max(lowWater, ch.lowWater), staged: true, change: at}, nil
 	}
 
-	current, err := g.prefetcher.committed(call, i)
+	current, err := b.prefetcher.committed(call, i)
 	if err != nil {
 		return keyState{}, fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
@@ -275,71 +275,71 @@ func (g *group) stateOf(w *writer, call *coord.Call, i int) (keyState, error) {
 }
 
 // accept reports whether the version of an apply replaces the key's current version. It is phase 2 of Paxos.
-func (g *group) accept(w *writer, call *coord.Call, key *coord.Position, state keyState, wall time.Time) (bool, error) {
+func (b *batch) accept(w *writer, call *coord.Call, key *coord.Position, state keyState, wall time.Time) (bool, error) {
 	current := &state.current.head
-	if !current.Exists() && g.catalog.deleted(w, key.Keyspace) {
+	if !current.Exists() && b.catalog.deleted(w, key.Keyspace) {
 		return false, errTenantDeleted // A late write would stay on the disk after the tenant's keys were pruned.
 	}
 
 	incoming := &call.Version.Head
-	promised := g.promises.Of(key)
-	replaces, err := acceptor.Admit(current, state.lowWater, promised, incoming, call.Intent, wall, g.maxClockOffset)
+	promised := b.promises.Of(key)
+	replaces, err := acceptor.Admit(current, state.lowWater, promised, incoming, call.Intent, wall, b.maxClockOffset)
 	if err != nil {
 		return false, err
 	}
 
 	// A version that is not stored breaks no promise, and needs no space.
 	if replaces {
-		if err := g.checker.checkAccept(call, current, promised); err != nil {
+		if err := b.checker.checkAccept(call, current, promised); err != nil {
 			return false, err
 		}
 		// A call's share of the disk's reserve depends on the current version, which Node.Do did not know.
-		if err := g.space.Admit(call, current); err != nil {
+		if err := b.space.Admit(call, current); err != nil {
 			return false, err
 		}
 	}
 
-	g.multiKey.on(w).Cover(key, g.promises.Accept(key, incoming, replaces, w.now.Clock))
+	b.multiKey.on(w).Cover(key, b.promises.Accept(key, incoming, replaces, w.now.Clock))
 	return replaces, nil
 }
 
 // prepare promises the Paxos ballot of a call. The response waits for the commit, because the promise must be
 // durable, and the response may contain a version that the commit writes.
-func (g *group) prepare(w *writer, call *coord.Call, key *coord.Position, state keyState) error {
+func (b *batch) prepare(w *writer, call *coord.Call, key *coord.Position, state keyState) error {
 	r := response{held: state.current}
 	r.value, r.includesValue = state.shortValue(w)
 
 	// The report precedes the promise. Otherwise this very ballot would count as an undecided earlier round.
 	head := &r.held.head
-	_, r.undecided = g.promises.Report(key, head, state.lowWater)
-	earlier := g.promises.Of(key)
-	cover, err := g.promises.Prepare(
+	_, r.undecided = b.promises.Report(key, head, state.lowWater)
+	earlier := b.promises.Of(key)
+	cover, err := b.promises.Prepare(
 		key, call.Version.Ballot(), call.Intent, call.Repeats, head, state.lowWater, w.now.Clock, call.Hold)
 	if err != nil {
 		return err
 	}
-	g.multiKey.on(w).Cover(key, cover)
-	if err := g.checker.checkPromise(call, earlier); err != nil {
+	b.multiKey.on(w).Cover(key, cover)
+	if err := b.checker.checkPromise(call, earlier); err != nil {
 		return err
 	}
 
-	g.respondAfterCommit(call, r)
+	b.respondAfterCommit(call, r)
 	return nil
 }
 
 // stage adds an accepted apply or drop to the commit.
-func (g *group) stage(w *writer, call *coord.Call, state keyState, wall time.Time) error {
+func (b *batch) stage(w *writer, call *coord.Call, state keyState, wall time.Time) error {
 	current := state.current
 	ch := state.changeSoFar(w)
 	if call.Kind == coord.CallDrop {
-		g.drop(&ch, current, w.now, wall)
+		b.drop(&ch, current, w.now, wall)
 	} else {
-		g.replace(&ch, current, call, w.now)
+		b.replace(&ch, current, call, w.now)
 	}
-	if err := g.checker.checkChange(w, &ch); err != nil {
+	if err := b.checker.checkChange(w, &ch); err != nil {
 		return err
 	}
-	g.respondAfterCommit(call, response{change: g.put(w, &ch, state)})
+	b.respondAfterCommit(call, response{change: b.put(w, &ch, state)})
 
 	// A transaction that unlocks the key no longer waits for it. Its claim would only hold up later transactions.
 	// Unlocks are Paxos proposals. If a plain write replaces the lock instead, the transaction must lock the key again.
@@ -347,41 +347,41 @@ func (g *group) stage(w *writer, call *coord.Call, state keyState, wall time.Tim
 	newLock := call.Version.Lock
 	unlocks := oldLock != nil && (newLock == nil || newLock.Since != oldLock.Since)
 	if unlocks && call.Kind == coord.CallApply && call.Intent == coord.IntentPropose {
-		g.claims.End(&current.key, oldLock.Since)
+		b.claims.End(&current.key, oldLock.Since)
 	}
 	return nil
 }
 
 // put adds a change that has passed the checker to the commit, in place of an earlier change of its key.
 // The result is its index in w.changes.
-func (g *group) put(w *writer, ch *change, state keyState) int {
+func (b *batch) put(w *writer, ch *change, state keyState) int {
 	if state.staged {
 		w.changes[state.change] = *ch
 		return state.change
 	}
 	at := len(w.changes)
 	w.changes = append(w.changes, *ch)
-	g.byKey[ch.before.key] = at
+	b.byKey[ch.before.key] = at
 	return at
 }
 
 // drop makes ch end with the removal of the key's current version.
-func (g *group) drop(ch *change, current *entry, now coord.Moment, wall time.Time) {
+func (b *batch) drop(ch *change, current *entry, now coord.Moment, wall time.Time) {
 	ch.after = &entry{key: current.key, changedAt: now.Clock}
 	ch.value = nil
-	ch.lowWater = max(ch.lowWater, g.pins.lowWaterOfDrop(current, wall))
+	ch.lowWater = max(ch.lowWater, b.pins.lowWaterOfDrop(current, wall))
 }
 
 // replace makes ch end with the version of an apply.
-func (g *group) replace(ch *change, current *entry, call *coord.Call, now coord.Moment) {
+func (b *batch) replace(ch *change, current *entry, call *coord.Call, now coord.Moment) {
 	v := &call.Version
 	var kept []byte
 	var keepsValue bool
 	if v.Stripped {
-		kept, keepsValue = g.unstrippedValue(ch, current, v)
+		kept, keepsValue = b.unstrippedValue(ch, current, v)
 	}
 
-	ch.after = &entry{key: current.key, storedVersion: g.records.retain(call), changedAt: now.Clock}
+	ch.after = &entry{key: current.key, storedVersion: b.records.retain(call), changedAt: now.Clock}
 	ch.value = v.Value
 	ch.applied = true
 	ch.logged = ch.logged || call.Intent.Reported() // Watches need every change, but no repair of an earlier one.
@@ -403,22 +403,22 @@ func (g *group) replace(ch *change, current *entry, call *coord.Call, now coord.
 
 // unstrippedValue returns the expired value of a stripped version, if this node holds it under a lower ballot.
 // The node then keeps the value, because only Strip may remove one.
-func (g *group) unstrippedValue(ch *change, current *entry, stripped *coord.Version) (value []byte, held bool) {
+func (b *batch) unstrippedValue(ch *change, current *entry, stripped *coord.Version) (value []byte, held bool) {
 	sameValue := current.head.Expires == stripped.Expires && current.head.Change() == stripped.Change()
 	if !sameValue || !expiry.Indexed(&current.head) {
 		return nil, false
 	}
 	if ch.after != nil {
-		return ch.value, true // The value is from this group.
+		return ch.value, true // The value is from this batch.
 	}
 
 	committed := entry{key: current.key}
-	err := g.records.load(&committed, new([]byte), maxValueBytes)
+	err := b.records.load(&committed, new([]byte), maxValueBytes)
 	return committed.value, err == nil
 }
 
 // fillResponse sets the response of a call whose commit, from the given moment, is durable.
-func (g *group) fillResponse(call *coord.Call, r *response, now coord.Moment) {
+func (b *batch) fillResponse(call *coord.Call, r *response, now coord.Moment) {
 	if r.held == nil { // The call belongs to a multi-key round.
 		call.Reports = r.reports
 		return
@@ -433,7 +433,7 @@ func (g *group) fillResponse(call *coord.Call, r *response, now coord.Moment) {
 		call.Held.Value = r.value
 	}
 	call.Undecided = r.undecided
-	call.LowWaterMark = g.lowWaterMarks.of(call.Token)
+	call.LowWaterMark = b.lowWaterMarks.of(call.Token)
 	call.Age = now.Clock - r.held.changedAt
-	call.OldestPriority = g.claims.Meet(&r.held.key, coord.Priority{}, 0)
+	call.OldestPriority = b.claims.Meet(&r.held.key, coord.Priority{}, 0)
 }

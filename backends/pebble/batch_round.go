@@ -13,7 +13,7 @@ import (
 // all received the largest value since.
 const maxRoundBytes = 1 << 30
 
-// roundState is the memory in which a group decides on one multi-key round. Its slices follow Call.Round.Keys.
+// roundState is the memory in which a batch decides on one multi-key round. Its slices follow Call.Round.Keys.
 type roundState struct {
 	states []keyState
 	keys   []acceptor.Key
@@ -27,24 +27,24 @@ func (r *roundState) reset() {
 
 // decideRound handles the prepare or accept of a multi-key round. It makes the call wait for the commit, or returns an
 // error, with which the caller must finish the call.
-func (g *group) decideRound(w *writer, call *coord.Call) error {
-	if err := g.checkRound(w, call); err != nil {
+func (b *batch) decideRound(w *writer, call *coord.Call) error {
+	if err := b.checkRound(w, call); err != nil {
 		return err
 	}
-	defer g.round.reset()
-	if err := g.lookUpRound(w, call); err != nil {
+	defer b.round.reset()
+	if err := b.lookUpRound(w, call); err != nil {
 		return err
 	}
 
 	if call.Kind == coord.CallPrepareKeys {
-		return g.prepareRound(w, call)
+		return b.prepareRound(w, call)
 	}
-	return g.acceptRound(w, call)
+	return b.acceptRound(w, call)
 }
 
 // checkRound makes the checks of a round that do not depend on the versions of its keys.
-func (g *group) checkRound(w *writer, call *coord.Call) error {
-	if err := g.checkSender(call, w.now); err != nil {
+func (b *batch) checkRound(w *writer, call *coord.Call) error {
+	if err := b.checkSender(call, w.now); err != nil {
 		return err
 	}
 	if err := checkRoundsExist(call.Epoch); err != nil {
@@ -53,18 +53,18 @@ func (g *group) checkRound(w *writer, call *coord.Call) error {
 	if err := checkRoundForm(call); err != nil {
 		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
-	if g.catalog.deleted(w, call.Keyspace) {
+	if b.catalog.deleted(w, call.Keyspace) {
 		return errTenantDeleted // No recovery could end the promise.
 	}
 
 	// A recovery passes the horizon as any proposer does, with a ballot above the key's end. If it stores a key that
 	// was dropped, stampedKeys notes that, and the key is dropped again.
 	for i := range call.Round.Keys {
-		if end, closed := g.horizon.excludes(call.Round.Keys[i].Key, call.Version.Timestamp); closed {
+		if end, closed := b.horizon.excludes(call.Round.Keys[i].Key, call.Version.Timestamp); closed {
 			return &coord.PreemptedError{Above: end, KeyIndex: i}
 		}
 	}
-	return g.space.AdmitRound(call)
+	return b.space.AdmitRound(call)
 }
 
 // checkRoundsExist rejects an epoch at which a coordinator or node may be running that ignores multi-key promises.
@@ -118,56 +118,56 @@ func checkRoundKey(call *coord.Call, k *coord.RoundKey) error {
 	return checkVersion(v)
 }
 
-// lookUpRound fills g.round with the state of the round's keys.
-func (g *group) lookUpRound(w *writer, call *coord.Call) error {
+// lookUpRound fills b.round with the state of the round's keys.
+func (b *batch) lookUpRound(w *writer, call *coord.Call) error {
 	for i := range call.Round.Keys {
 		key := acceptor.Key{Position: positionOf(call, i)}
 		var state keyState
 		if needsVersion(call, i) {
 			var err error
-			if state, err = g.stateOf(w, call, i); err != nil {
+			if state, err = b.stateOf(w, call, i); err != nil {
 				return err
 			}
 			key.Held = &state.current.head
 			key.Size = state.current.size
 			key.Mark = state.lowWater
 		}
-		g.round.states = append(g.round.states, state)
-		g.round.keys = append(g.round.keys, key)
+		b.round.states = append(b.round.states, state)
+		b.round.keys = append(b.round.keys, key)
 	}
 	return nil
 }
 
 // prepareRound promises a round's ballot for all of its keys.
-func (g *group) prepareRound(w *writer, call *coord.Call) error {
-	keys := g.round.keys
+func (b *batch) prepareRound(w *writer, call *coord.Call) error {
+	keys := b.round.keys
 	for i := range keys {
-		keys[i].Claimed = g.claims.Meet(&keys[i].Position, coord.Priority{}, 0).Before(call.Priority.Since)
+		keys[i].Claimed = b.claims.Meet(&keys[i].Position, coord.Priority{}, 0).Before(call.Priority.Since)
 	}
-	if err := g.multiKey.Prepare(call, keys, w.now.Clock, g.multiKey.on(w)); err != nil {
+	if err := b.multiKey.Prepare(call, keys, w.now.Clock, b.multiKey.on(w)); err != nil {
 		return err
 	}
 
 	reports := make([]coord.KeyReport, len(keys))
-	for i, state := range g.round.states {
+	for i, state := range b.round.states {
 		r := &reports[i]
 		r.Held.Head = state.current.head
 		r.Held.Value, r.Valued = state.shortValue(w)
 		r.Age = w.now.Clock - state.current.changedAt
 		r.Undecided = keys[i].Undecided
 	}
-	g.respondAfterCommit(call, response{reports: reports})
+	b.respondAfterCommit(call, response{reports: reports})
 	return nil
 }
 
 // acceptRound stages all versions of a round, or returns an error and changes nothing.
-func (g *group) acceptRound(w *writer, call *coord.Call) error {
-	round := &g.round
-	if err := g.multiKey.Admit(call, round.keys, w.now.Clock); err != nil {
+func (b *batch) acceptRound(w *writer, call *coord.Call) error {
+	round := &b.round
+	if err := b.multiKey.Admit(call, round.keys, w.now.Clock); err != nil {
 		return err
 	}
 	for i := range round.keys {
-		ch, err := g.planChange(w, call, i)
+		ch, err := b.planChange(w, call, i)
 		if err != nil {
 			return err
 		}
@@ -175,21 +175,21 @@ func (g *group) acceptRound(w *writer, call *coord.Call) error {
 	}
 
 	// Nothing can fail from here on.
-	g.multiKey.Store(call, round.keys, w.now.Clock, g.multiKey.on(w))
+	b.multiKey.Store(call, round.keys, w.now.Clock, b.multiKey.on(w))
 	for i := range round.changes {
 		if ch := &round.changes[i]; ch.after != nil {
-			g.put(w, ch, round.states[i])
+			b.put(w, ch, round.states[i])
 		}
-		g.claims.End(&round.keys[i].Position, call.Priority.Since) // The transaction has had its turn.
+		b.claims.End(&round.keys[i].Position, call.Priority.Since) // The transaction has had its turn.
 	}
-	g.respondAfterCommit(call, response{})
+	b.respondAfterCommit(call, response{})
 	return nil
 }
 
 // planChange returns the change that an accept makes to its key number i, after all checks of a single proposal.
-func (g *group) planChange(w *writer, call *coord.Call, i int) (change, error) {
+func (b *batch) planChange(w *writer, call *coord.Call, i int) (change, error) {
 	k := &call.Round.Keys[i]
-	state := g.round.states[i]
+	state := b.round.states[i]
 	if !k.Version.Exists() || k.Version.Compare(&state.current.head) == 0 {
 		return change{}, nil
 	}
@@ -199,26 +199,26 @@ func (g *group) planChange(w *writer, call *coord.Call, i int) (change, error) {
 		Version: k.Version, Owned: call.Owned,
 	}
 	current := &state.current.head
-	if err := g.checker.checkAccept(&proposal, current, g.promises.Of(&state.current.key)); err != nil {
+	if err := b.checker.checkAccept(&proposal, current, b.promises.Of(&state.current.key)); err != nil {
 		return change{}, err
 	}
 	if !call.Round.Recovers { // A recovery has been admitted as a whole.
-		if err := g.space.Admit(&proposal, current); err != nil {
+		if err := b.space.Admit(&proposal, current); err != nil {
 			return change{}, err
 		}
 	}
 
 	ch := state.changeSoFar(w)
-	g.replace(&ch, state.current, &proposal, w.now)
-	return ch, g.checker.checkChange(w, &ch)
+	b.replace(&ch, state.current, &proposal, w.now)
+	return ch, b.checker.checkChange(w, &ch)
 }
 
 // release ends a multi-key promise. The response waits for the commit, which may have the round's accept.
-func (g *group) release(w *writer, call *coord.Call) error {
-	if err := checkRoundsExist(g.epoch.current.Load()); err != nil {
+func (b *batch) release(w *writer, call *coord.Call) error {
+	if err := checkRoundsExist(b.epoch.current.Load()); err != nil {
 		return err
 	}
-	g.multiKey.Release(call, w.now.Clock, g.multiKey.on(w))
-	g.respondAfterCommit(call, response{})
+	b.multiKey.Release(call, w.now.Clock, b.multiKey.on(w))
+	b.respondAfterCommit(call, response{})
 	return nil
 }

@@ -12,11 +12,11 @@ type reusesBuffer struct{}
 
 func (reusesBuffer) Done(c *coord.Call) { clear(c.Version.Value) }
 
-func TestPrepareOutlivesTheBufferOfAWriteInItsGroup(t *testing.T) {
+func TestPrepareOutlivesTheBufferOfAWriteInItsBatch(t *testing.T) {
 	n := openTestNode(t, NodeOptions{})
 	prepared := make(finished, 1)
 
-	// Calls that arrive while the committer runs a task form the next group.
+	// Calls that arrive while the committer runs a task form the next batch.
 	must.Succeed(t, n.tasks.run(t.Context(), 0, func(*turn) error {
 		n.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",

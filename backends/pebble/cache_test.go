@@ -37,9 +37,9 @@ func testReadsAgree(t *testing.T, size int64) {
 	}
 	var acknowledged [keys]atomic.Int64
 	stop := make(chan struct{})
-	var group sync.WaitGroup
+	var running sync.WaitGroup
 	for r := range 3 {
-		group.Go(func() {
+		running.Go(func() {
 			for i := r; ; i++ {
 				select {
 				case <-stop:
@@ -73,7 +73,7 @@ func testReadsAgree(t *testing.T, size int64) {
 		acknowledged[k].Store(call.Held.Timestamp)
 	}
 	close(stop)
-	group.Wait()
+	running.Wait()
 }
 
 // answered records whether a call was finished before Do returned.

@@ -17,7 +17,7 @@ import (
 type commitKind uint8
 
 const (
-	// writes are the calls of a group. Each of them has been admitted to the disk by itself.
+	// writes are the calls of a batch. Each of them has been admitted to the disk by itself.
 	writes commitKind = iota
 	// removal drops keys or values, or promises something so that they can be dropped.
 	removal
@@ -93,11 +93,11 @@ func (t *turn) tick() coord.Moment {
 	return t.now
 }
 
-// commit is the one way to change the database. It lets fill add to a batch, adds what derives from the staged changes
-// of records, and returns when all of it is durable and visible. An empty batch is not written.
+// commit is the one way to change the database. It lets fill add to a writer, adds what derives from the staged changes
+// of records, and returns when all of it is durable and visible. An empty commit is not written.
 //
 // fill may change the node's memory at once, because a node stops if a commit fails. For the same reason, fill must
-// not fail after such a change: its error discards the batch.
+// not fail after such a change: its error discards the commit.
 func (t *turn) commit(kind commitKind, fill func(*writer) error) error {
 	if err := kind.admit(t.space); err != nil {
 		return err
@@ -162,14 +162,14 @@ func (t *turn) commitNumbered(w *writer) error {
 	return nil
 }
 
-// draft passes use a writer whose batch can be read, and is never committed.
+// draft passes use a writer whose Pebble batch can be read, and is never committed.
 func (t *turn) draft(use func(*writer) error) error {
 	w := &writer{Batch: &layout.Batch{Batch: t.db.NewIndexedBatch()}, now: t.now}
 	defer w.Close()
 	return cmp.Or(use(w), w.Err)
 }
 
-// writer is a commit that is being put together. Records are changed through stage, and all else through the batch.
+// writer is a commit that is being put together. Records are changed through stage, and all else through Batch.
 type writer struct {
 	*layout.Batch
 	kind    commitKind
@@ -177,7 +177,7 @@ type writer struct {
 	checker *checker
 
 	changes []change // changes has at most one change for each key.
-	// sealed, unless nil, is called when the batch is complete and has copied all values, just before it is written.
+	// sealed, unless nil, is called when Batch is complete and has copied all values, just before it is written.
 	sealed  func()
 	durable []func()
 }
@@ -215,7 +215,7 @@ func emptied[T any](s []T) []T {
 // change is what a commit does to one key. An entry with the zero head stands for an absent key.
 type change struct {
 	before, after *entry
-	// value is the key's new value. It may point into a call's buffer, and is valid only until the batch is sealed.
+	// value is the key's new value. It may point into a call's buffer, and is valid only until the writer is sealed.
 	value []byte
 	// beforeStored, if not zero, is when the node stored the version before. That saves a drop the read of the record.
 	beforeStored coord.Moment

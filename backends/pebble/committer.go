@@ -13,15 +13,15 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-const maxGroupCalls = 4 << 10
+const maxBatchCalls = 4 << 10
 
 // committer is the only goroutine that writes to the database. It takes the calls from the write queue in order.
-// Consecutive writes share one commit (see group). A task gets a turn of its own.
+// Consecutive writes share one commit (see batch). A task gets a turn of its own.
 type committer struct {
 	queue    *queue
-	maxBytes int64 // maxBytes limits the total size of the calls in one group, unless a single call is larger.
+	maxBytes int64 // maxBytes limits the total size of the calls in one batch, unless a single call is larger.
 	turn     *turn
-	group    *group
+	batch    *batch
 	epoch    *epochState
 }
 
@@ -30,7 +30,7 @@ type committer struct {
 func (c *committer) run() {
 	var calls []*coord.Call
 	for {
-		calls = c.queue.take(calls[:0], maxGroupCalls, c.maxBytes)
+		calls = c.queue.take(calls[:0], maxBatchCalls, c.maxBytes)
 		if len(calls) == 0 {
 			return // The queue is closed.
 		}
@@ -46,7 +46,7 @@ func (c *committer) run() {
 
 // step processes a prefix of the queued calls, and returns the remaining calls.
 func (c *committer) step(calls []*coord.Call) []*coord.Call {
-	// A task or a new epoch ends the group. Whoever sent it relies on all earlier writes being committed.
+	// A task or a new epoch ends the batch. Whoever sent it relies on all earlier writes being committed.
 	end := slices.IndexFunc(calls, func(call *coord.Call) bool {
 		return call.Kind == callTask || c.epoch.behind(call.Epoch)
 	})
@@ -54,7 +54,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 		end = len(calls)
 	}
 	if end > 0 {
-		c.group.commit(c.turn, calls[:end])
+		c.batch.commit(c.turn, calls[:end])
 		return calls[end:]
 	}
 
@@ -68,7 +68,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 		}
 	}
 	if call.Kind != callTask {
-		return calls // The call now has the node's epoch, and begins the next group.
+		return calls // The call now has the node's epoch, and begins the next batch.
 	}
 
 	// A task runs even with a stale epoch, and its caller is told afterwards. One that must not run checks for itself.
@@ -83,7 +83,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 // callTask is the kind of a pseudo call that carries a function (a *task in the field Caller) through the write queue.
 const callTask = ^coord.CallKind(0)
 
-// task is a function that the committer runs between two groups of writes.
+// task is a function that the committer runs between two batches of writes.
 type task struct {
 	do   func(*turn) error
 	done chan error // done receives the task's result, and is buffered so that the sender never waits.

@@ -93,7 +93,7 @@ func (c *lossCase) dirtySegments() (dirty []erasure.Segment) {
 
 // storedRanges returns the first half of each namespace's keys, and each kind of state by itself.
 func (c *lossCase) storedRanges() (ranges []pebble.KeyRange) {
-	groups := map[string][][]byte{}
+	byName := map[string][][]byte{}
 	it := must.Value(c.node.db.NewIter(nil))(c.t)
 	for it.First(); it.Valid(); it.Next() {
 		name := string(it.Key()[:1])
@@ -102,11 +102,11 @@ func (c *lossCase) storedRanges() (ranges []pebble.KeyRange) {
 		} else if name == "m" {
 			name = string(it.Key())
 		}
-		groups[name] = append(groups[name], bytes.Clone(it.Key()))
+		byName[name] = append(byName[name], bytes.Clone(it.Key()))
 	}
 	must.Succeed(c.t, it.Close())
 
-	for name, keys := range groups {
+	for name, keys := range byName {
 		ranges = append(ranges, pebble.KeyRange{Start: []byte(name), End: append(keys[len(keys)/2], 0)})
 	}
 	return ranges

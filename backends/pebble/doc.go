@@ -7,12 +7,12 @@
 // # Writing
 //
 // One goroutine, the committer, makes all changes. It decides on the waiting writes and commits them together
-// (group.go). Any other goroutine that wants to change something asks the committer for a turn (committer.go).
-// Both end in turn.commit (commit.go), which writes the records and all that derives from them in one batch.
+// (batch.go). Any other goroutine that wants to change something asks the committer for a turn (committer.go).
+// Both end in turn.commit (commit.go), which writes the records and all that derives from them in one Pebble batch.
 // The invariants are checked on that way, and a violation fails the call (verify.go).
 //
-// A multi-key round is decided in a group like any write, and all of its versions share the batch (group_round.go).
-// Its promise is stored in that batch too, and leaves the disk with the first commit after its release (multikey.go).
+// A multi-key round is decided in a batch like any write, and all of its versions share one commit (batch_round.go).
+// Its promise is stored in that commit too, and leaves the disk with the first commit after its release (multikey.go).
 //
 // Background work, such as building an index, consists of jobs. They share one loop (internal/jobs), and take short
 // turns, so that writes come first. Node.listJobs has them all.
@@ -20,7 +20,7 @@
 // # Reading
 //
 // The heads of all keys, and then short values, stay in memory as far as the memory allows. A pool of readers
-// serves the remaining reads. The uncached keys of one group or page are read concurrently too.
+// serves the remaining reads. The uncached keys of one batch or page are read concurrently too.
 //
 // # Failures
 //

@@ -302,7 +302,7 @@ func (e *eraser) left(pass *erasePass) []erasure.Segment {
 	})
 }
 
-// advance erases the next group of segments of an unfinished pass, and stores that progress.
+// advance erases the next stretch of segments of an unfinished pass, and stores that progress.
 func (e *eraser) advance(ctx context.Context, pass *erasePass) error {
 	if err := cmp.Or(ctx.Err(), e.db.failure()); err != nil {
 		return err
@@ -329,16 +329,16 @@ func (e *eraser) advance(ctx context.Context, pass *erasePass) error {
 		}
 		pass.logsReplaced = true
 	}
-	group := erasure.Group(left, metrics.DiskSpaceUsage())
-	if err := rewriter.ReplaceTables(ctx, group); err != nil {
+	stretch := erasure.Stretch(left, metrics.DiskSpaceUsage())
+	if err := rewriter.ReplaceTables(ctx, stretch); err != nil {
 		return err
 	}
 
-	progress.Report(1 - float64(len(left)-len(group))/total)
+	progress.Report(1 - float64(len(left)-len(stretch))/total)
 	return rewriter.Commit(func(b *layout.Batch) {
-		e.ledger.Erased(b, pass.cut, group)
+		e.ledger.Erased(b, pass.cut, stretch)
 		// The deleted bytes are not counted by segment, so each dirty segment is taken to have had an equal share.
-		freed := (pass.deleted/int64(pass.dirty) + 1) * int64(len(group))
+		freed := (pass.deleted/int64(pass.dirty) + 1) * int64(len(stretch))
 		e.space.Deleted.Store(max(e.space.Deleted.Load()-freed, 0))
 	})
 }

@@ -33,10 +33,10 @@ func TestPowerLossKeepsSyncedWrites(t *testing.T) {
 		n := openTestNode(t, NodeOptions{FS: disk, Sync: true, MemoryBytes: MinMemoryBytes})
 		var mu sync.Mutex
 		acknowledged := map[string]int64{}
-		var group sync.WaitGroup
+		var running sync.WaitGroup
 		stop := make(chan struct{})
 		for writer := range 4 {
-			group.Go(func() {
+			running.Go(func() {
 				for i := int64(1); ; i++ {
 					select {
 					case <-stop:
@@ -64,7 +64,7 @@ func TestPowerLossKeepsSyncedWrites(t *testing.T) {
 		mu.Unlock()
 		after := disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 10 * round, RNG: rng})
 		close(stop)
-		group.Wait()
+		running.Wait()
 		recovered := openTestNode(t, NodeOptions{FS: after, Sync: true})
 		for key, timestamp := range want {
 			if got := read(recovered, key); got.Err != nil || got.Held.Timestamp < timestamp {

@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// maxLookups is how many keys of one group of writes, or of one page, are read from the database at once.
+// maxLookups is how many keys of one batch of writes, or of one page, are read from the database at once.
 const maxLookups = 16
 
 // errNotRead is the result of a lookup whose goroutine was ended by a fatal error of Pebble (see logger.Fatalf).
@@ -54,8 +54,8 @@ func (s *records) loadAll(lookups []*lookup, admit func() error) {
 	work(1)
 }
 
-// prefetcher finds the committed versions for the calls of one group. At the first key that the cache lacks, it looks
-// up the keys of all remaining calls concurrently. The results stay valid until the group is committed.
+// prefetcher finds the committed versions for the calls of one batch. At the first key that the cache lacks, it looks
+// up the keys of all remaining calls concurrently. The results stay valid until the batch is committed.
 type prefetcher struct {
 	records   *records
 	stall     *stallDetector

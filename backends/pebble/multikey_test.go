@@ -141,7 +141,7 @@ func TestReleaseLeavesTheDiskWithTheNextCommit(t *testing.T) {
 	})
 }
 
-// Rounds begin and end in random groups. After each commit, the disk has exactly the open promises, in few slots.
+// Rounds begin and end in random batches. After each commit, the disk has exactly the open promises, in few slots.
 func TestStoredPromisesFollowTheOpenOnes(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		n := openTestNode(t, NodeOptions{CheckInvariants: true})

@@ -151,7 +151,7 @@ func restAfter(ctx context.Context, err error) (rest time.Duration, _ error) {
 	if unlessFull(err) != nil {
 		return jobs.RetryAfter, err
 	}
-	// Deletions go on while the disk is full. Each of their commits would wake the job, whose turn would end a group.
+	// Deletions go on while the disk is full. Each of their commits would wake the job, whose turn would end a batch.
 	backoff.Sleep(ctx, jobs.RetryAfter)
 	return 0, nil
 }

@@ -138,7 +138,7 @@ func (p *proposer) committed() bool {
 	if !p.round.found.Exists() {
 		return true
 	}
-	t := tally{groups: p.quorums(max(p.level, coord.Quorum)), yes: p.holders()}
+	t := tally{quorums: p.quorums(max(p.level, coord.Quorum)), yes: p.holders()}
 	return t.verdict() == won
 }
 

@@ -19,8 +19,8 @@ type quorumCall struct {
 }
 
 // open prepares q to collect the quorums that need describes. Replicas that are known to be down count as failed.
-func (q *quorumCall) open(targets []Target, need groups) {
-	*q = quorumCall{tally: tally{groups: need}}
+func (q *quorumCall) open(targets []Target, need quorums) {
+	*q = quorumCall{tally: tally{quorums: need}}
 	for i := range targets {
 		if targets[i].Down != nil {
 			q.fail(i, targets[i].Down)
@@ -92,16 +92,16 @@ func (q *quorumCall) preempted() (preempted, busy bool, above int64) {
 
 	// Only the lowest demands are met, as many as each replica set lacks votes. The highest demand may be far in the
 	// future, because a single replica's clock was wrong.
-	for _, g := range q.tally.groups {
+	for _, quorum := range q.tally.quorums {
 		var demands []int64
 		for i, timestamp := range demanded {
-			if g.voters.has(i) && timestamp != 0 {
+			if quorum.voters.has(i) && timestamp != 0 {
 				demands = append(demands, timestamp)
 			}
 		}
 		slices.Sort(demands)
 
-		missing := g.need - (q.tally.yes & g.voters).size()
+		missing := quorum.need - (q.tally.yes & quorum.voters).size()
 		if toMeet := min(missing, len(demands)); toMeet > 0 {
 			above = max(above, demands[toMeet-1])
 		}
@@ -120,9 +120,9 @@ func (q *quorumCall) outstanding() Set { return q.asked &^ q.tally.yes &^ q.tall
 func (q *quorumCall) askNeeded() (int, bool) {
 	expected := (q.asked | q.tally.yes) &^ q.tally.no
 	var candidates Set
-	for _, g := range q.tally.groups {
-		if !g.metBy(expected) {
-			candidates |= g.voters
+	for _, quorum := range q.tally.quorums {
+		if !quorum.metBy(expected) {
+			candidates |= quorum.voters
 		}
 	}
 	return q.askOneOf(candidates)
@@ -134,9 +134,9 @@ func (q *quorumCall) askAny() (int, bool) { return q.askOneOf(q.tally.voters()) 
 // hedgeTargets returns the unasked replicas of each replica set (current or future) that still lacks its quorum.
 func (q *quorumCall) hedgeTargets() Set {
 	var candidates Set
-	for _, g := range q.tally.groups {
-		if !g.metBy(q.tally.yes) {
-			candidates |= g.voters
+	for _, quorum := range q.tally.quorums {
+		if !quorum.metBy(q.tally.yes) {
+			candidates |= quorum.voters
 		}
 	}
 	return candidates & q.unasked()
@@ -186,26 +186,27 @@ var (
 
 // quorumError returns the error for too few agreeing replicas. It describes one replica set that lacks its quorum.
 func (q *quorumCall) quorumError(what string, plan *ReplicaPlan) *coord.QuorumError {
-	failed := q.failedGroup()
-	g := &q.tally.groups[failed]
-	e := &coord.QuorumError{Phase: what, Level: plan.level, Need: g.need, Have: (q.tally.yes & g.voters).size()}
+	failed := q.failedQuorum()
+	quorum := &q.tally.quorums[failed]
+	have := (q.tally.yes & quorum.voters).size()
+	e := &coord.QuorumError{Phase: what, Level: plan.level, Need: quorum.need, Have: have}
 	if plan.joint() {
 		e.ReplicaSet = [...]string{"before", "after"}[failed]
 	}
 
 	// If the phase gave up before asking anybody, a count of 0 responses would make the healthy replicas look down.
-	reachable := (g.voters &^ q.tally.no).size()
-	if q.asked&g.voters == 0 && reachable < g.need {
+	reachable := (quorum.voters &^ q.tally.no).size()
+	if q.asked&quorum.voters == 0 && reachable < quorum.need {
 		e.Have = reachable
 		e.Unasked = true
 	}
 
 	// The causes are a ring with too few nodes, failures, and silence. Silence is a cause only after the deadline.
-	if members := g.voters.size(); members < g.need {
+	if members := quorum.voters.size(); members < quorum.need {
 		e.Add("ring", fmt.Errorf("only %d of %d replicas exist", members, plan.rf))
 	}
 	for i := range plan.Targets {
-		if !g.voters.has(i) {
+		if !quorum.voters.has(i) {
 			continue
 		}
 		silent := q.asked.has(i) && !q.tally.yes.has(i)
@@ -218,15 +219,15 @@ func (q *quorumCall) quorumError(what string, plan *ReplicaPlan) *coord.QuorumEr
 	return e
 }
 
-// failedGroup returns the index of a replica set that lacks its quorum, or 0 if there is none. It prefers a set that
+// failedQuorum returns the index of a replica set that lacks its quorum, or 0 if there is none. It prefers a set that
 // can no longer succeed to one that still waits for responses.
-func (q *quorumCall) failedGroup() int {
+func (q *quorumCall) failedQuorum() int {
 	failed := -1
-	for i, g := range q.tally.groups {
-		if g.metBy(q.tally.yes) {
+	for i, quorum := range q.tally.quorums {
+		if quorum.metBy(q.tally.yes) {
 			continue
 		}
-		canSucceed := g.metBy(g.voters &^ q.tally.no)
+		canSucceed := quorum.metBy(quorum.voters &^ q.tally.no)
 		if !canSucceed || failed < 0 {
 			failed = i
 		}

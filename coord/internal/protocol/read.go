@@ -135,7 +135,7 @@ func (r *Read) Start(now Instant, fx *Effects) {
 		// Those vote on the write-back too, as one may have promised a higher ballot.
 		current := &r.sets[0]
 		future := &r.sets[1]
-		need := groups{{current.members, current.fence}, {future.members, future.quorum}}
+		need := quorums{{current.members, current.fence}, {future.members, future.quorum}}
 		r.asks.open(r.Targets, need)
 		r.repairs.open(r.Targets, need)
 	}

@@ -96,10 +96,10 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 // committed reports whether so many replicas have accepted r.best, the highest version found, that it cannot be lost.
 func (r *Read) committed() bool {
 	accepted := r.repairs.tally.yes &^ r.votedLower
-	t := tally{groups: r.quorums(coord.Quorum), yes: accepted | r.holders()}
+	t := tally{quorums: r.quorums(coord.Quorum), yes: accepted | r.holders()}
 	if r.mode == ModeCopy {
 		// Until the topology change ends, every Paxos prepare asks a quorum of the old replicas, and so finds r.best.
-		t.groups = groups{{r.sets[0].members, r.sets[0].fence}}
+		t.quorums = quorums{{r.sets[0].members, r.sets[0].fence}}
 	}
 	return t.verdict() == won
 }

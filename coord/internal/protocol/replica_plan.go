@@ -97,27 +97,27 @@ func (p *ReplicaPlan) joint() bool { return p.sets[1].members != 0 }
 
 // quorums returns the votes that a phase needs at a consistency level. At coord.One, a single response from the current
 // replicas is enough. At other levels, both the current and any future replicas must respond.
-func (p *ReplicaPlan) quorums(level coord.Level) (g groups) {
+func (p *ReplicaPlan) quorums(level coord.Level) (q quorums) {
 	for i := range p.sets {
 		set := &p.sets[i]
 		if set.members == 0 {
 			continue
 		}
-		g[i] = group{voters: set.members, need: set.quorum}
+		q[i] = quorum{voters: set.members, need: set.quorum}
 		switch {
 		case level == coord.All:
-			g[i].need = set.all
+			q[i].need = set.all
 		case level == coord.One && i == 0:
-			g[i].need = 1
+			q[i].need = 1
 		case level == coord.One:
-			g[i].need = 0
+			q[i].need = 0
 		}
 	}
-	return g
+	return q
 }
 
 // anyReplica returns the votes of a phase that one response completes, such as the fetch of a value.
-func (p *ReplicaPlan) anyReplica() groups { return groups{{voters: FirstN(len(p.Targets)), need: 1}} }
+func (p *ReplicaPlan) anyReplica() quorums { return quorums{{voters: FirstN(len(p.Targets)), need: 1}} }
 
 // Plan implements Machine for the state machines, which embed their plan.
 func (p *ReplicaPlan) Plan() *ReplicaPlan { return p }

@@ -52,6 +52,6 @@ func (s ReplicaSet) Survivors(of, rf int) ReplicaSet {
 // Meets reports whether the responses of some targets satisfy a level in a key's current and future replica sets.
 func Meets(sets [2]ReplicaSet, level coord.Level, responding Set) bool {
 	plan := ReplicaPlan{sets: sets}
-	t := tally{groups: plan.quorums(level), yes: responding}
+	t := tally{quorums: plan.quorums(level), yes: responding}
 	return t.verdict() == won && sets[0].members|sets[1].members != 0
 }

@@ -47,26 +47,26 @@ func (s Set) all() iter.Seq[int] {
 	}
 }
 
-// group is a set of voters, and the number of voters that must agree. The zero group always agrees.
-type group struct {
+// quorum is a set of voters, and the number of voters that must agree. The zero quorum is always met.
+type quorum struct {
 	voters Set
 	need   int
 }
 
-// metBy reports whether the replicas include enough of the group's voters.
-func (g group) metBy(replicas Set) bool { return (g.voters & replicas).size() >= g.need }
+// metBy reports whether the replicas include enough of the quorum's voters.
+func (q quorum) metBy(replicas Set) bool { return (q.voters & replicas).size() >= q.need }
 
-// groups are the votes that a phase needs. While a topology change moves the key, the current and the future
+// quorums are the votes that a phase needs. While a topology change moves the key, the current and the future
 // replicas must agree separately.
-type groups [2]group
+type quorums [2]quorum
 
 // voters returns all replicas that may be asked.
-func (g *groups) voters() Set { return g[0].voters | g[1].voters }
+func (q *quorums) voters() Set { return q[0].voters | q[1].voters }
 
 // tally counts the responses of one phase, separately for the current and the future replicas. Each replica counts
 // once. A replica's first yes is final: a later no changes nothing.
 type tally struct {
-	groups
+	quorums
 	yes Set
 	no  Set
 }
@@ -82,15 +82,15 @@ func (t *tally) fail(i int) {
 	}
 }
 
-// verdict is won if every group has its quorum, and lost if any group can no longer get it.
+// verdict is won if every quorum is met, and lost if any can no longer be met.
 func (t *tally) verdict() verdict {
 	v := won
-	for i := range t.groups {
-		g := &t.groups[i]
-		if g.metBy(t.yes) {
+	for i := range t.quorums {
+		q := &t.quorums[i]
+		if q.metBy(t.yes) {
 			continue
 		}
-		if !g.metBy(g.voters &^ t.no) {
+		if !q.metBy(q.voters &^ t.no) {
 			return lost
 		}
 		v = pending

@@ -7,18 +7,18 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// TestTallyAgainstCounting compares verdicts with a new count of each group's
+// TestTallyAgainstCounting compares verdicts with a new count of each quorum's
 // votes.
 func TestTallyAgainstCounting(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 20_000 {
 		targets := 1 + rng.IntN(MaxTargets)
 		var y tally
-		y.groups[0] = group{FirstN(targets), 1 + rng.IntN(targets+1)}
+		y.quorums[0] = quorum{FirstN(targets), 1 + rng.IntN(targets+1)}
 		if rng.IntN(2) == 0 {
-			// Two groups overlap, like old and new replicas.
-			y.groups[0].voters = Set(rng.Uint32()) & FirstN(targets)
-			y.groups[1] = group{Set(rng.Uint32()) & FirstN(targets), rng.IntN(targets + 1)}
+			// Two quorums overlap, like old and new replicas.
+			y.quorums[0].voters = Set(rng.Uint32()) & FirstN(targets)
+			y.quorums[1] = quorum{Set(rng.Uint32()) & FirstN(targets), rng.IntN(targets + 1)}
 		}
 		votes := map[int]bool{}
 		for range rng.IntN(2 * targets) {
@@ -34,25 +34,25 @@ func TestTallyAgainstCounting(t *testing.T) {
 			}
 		}
 		want := won
-		for _, g := range y.groups {
+		for _, q := range y.quorums {
 			yes := 0
 			left := 0
 			for i := range targets {
-				if vote, voted := votes[i]; g.voters.has(i) && vote {
+				if vote, voted := votes[i]; q.voters.has(i) && vote {
 					yes++
-				} else if g.voters.has(i) && !voted {
+				} else if q.voters.has(i) && !voted {
 					left++
 				}
 			}
 			switch {
-			case yes+left < g.need:
+			case yes+left < q.need:
 				want = lost
-			case yes < g.need && want == won:
+			case yes < q.need && want == won:
 				want = pending
 			}
 		}
 		if got := y.verdict(); got != want {
-			t.Fatalf("groups %+v, votes %v: verdict %d, want %d", y.groups, votes, got, want)
+			t.Fatalf("quorums %+v, votes %v: verdict %d, want %d", y.quorums, votes, got, want)
 		}
 	}
 }

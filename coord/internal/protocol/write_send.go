@@ -185,7 +185,7 @@ func (w *Write) hintVersion() (v *coord.Version, committed bool) {
 	if w.succeededByPaxos() {
 		return w.proposer.result(), true
 	}
-	t := tally{groups: w.quorums(coord.Quorum), yes: w.sends.tally.yes}
+	t := tally{quorums: w.quorums(coord.Quorum), yes: w.sends.tally.yes}
 	// The hint of a retry may outlive a tombstone that has long replaced the version. Only an uncommitted hint is
 	// checked against the low-water mark.
 	return &w.version, t.verdict() == won && !w.record.duplicate

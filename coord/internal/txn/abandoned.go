@@ -20,17 +20,17 @@ const abandonedWindow = 8
 // removed, and abandoned transaction records, which are deleted. A record stays if the record has changed since the
 // scan.
 func (m *Manager) ResolveAbandoned(ctx context.Context, found []cluster.FoundKey) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(abandonedWindow)
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.SetLimit(abandonedWindow)
 	for _, k := range found {
 		tenant := coord.TenantOfKeyspace(k.Keyspace)
 		if lock := k.Newest.Lock; lock != nil {
 			m.Follow(tenant, k.Key, lock.ID)
 			continue
 		}
-		group.Go(func() error { return m.deleteRecord(ctx, tenant, k.Key, k.Newest.Change()) })
+		tasks.Go(func() error { return m.deleteRecord(ctx, tenant, k.Key, k.Newest.Change()) })
 	}
-	return group.Wait()
+	return tasks.Wait()
 }
 
 // AwaitUnlocked waits until a quorum read finds none of the locks of the found keys. Later locks do not matter.

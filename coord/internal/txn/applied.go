@@ -27,7 +27,7 @@ func (d *decision) newChangeReport() changeReport {
 		}
 
 		for key, change := range o.changes {
-			noEffect := len(report[key]) == 0 && effectOn(&d.g.key(key).state, change).Kind == coord.MutationNone
+			noEffect := len(report[key]) == 0 && effectOn(&d.b.key(key).state, change).Kind == coord.MutationNone
 			if !noEffect && !coord.IsInternalKey(key) {
 				report[key] = append(report[key], keyWriter{applied: o.member.Applied})
 			}

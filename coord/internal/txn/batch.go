@@ -12,31 +12,31 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// group runs the transactions of its members as one transaction of the protocol: in one multi-key round, or with one
-// set of locks, one check and one commit. The members' functions run one after another. Only the group's goroutine
+// batch runs the transactions of its members as one transaction of the protocol: in one multi-key round, or with one
+// set of locks, one check and one commit. The members' functions run one after another. Only the batch's goroutine
 // uses the state.
-type group struct {
-	// These fields stay the same while the group runs.
+type batch struct {
+	// These fields stay the same while the batch runs.
 	m      *Manager
 	queue  *queue
 	tenant string
-	// ctx ends at the deadline, which is a write timeout after the group began, whatever the members' deadlines are.
+	// ctx ends at the deadline, which is a write timeout after the batch began, whatever the members' deadlines are.
 	// A later check could miss a write and delete whose tombstone is already gone.
 	ctx      context.Context
 	deadline time.Time
 	began    time.Time
-	since    coord.Since // since is the start time of the oldest initial member, and gives the group its priority.
-	// expectsContention is set if an earlier group had to wait for the keys.
+	since    coord.Since // since is the start time of the oldest initial member, and gives the batch its priority.
+	// expectsContention is set if an earlier batch had to wait for the keys.
 	expectsContention bool
 	lane              lane
 
-	// footprint has the keys for which other members wait, and is nil unless the queue lists the group as running.
+	// footprint has the keys for which other members wait, and is nil unless the queue lists the batch as running.
 	// queue.mu guards it.
 	footprint *footprint
 
 	// These fields follow the members as they come and go.
 	members     []*member
-	unfinished  []*member     // unfinished are the members that the group has left for a later group.
+	unfinished  []*member     // unfinished are the members that the batch has left for a later batch.
 	memberEnded chan struct{} // memberEnded is signalled when a member has ended.
 	keys        []*key        // keys are the keys of the members, sorted by name.
 	ranges      ranges
@@ -50,14 +50,14 @@ type group struct {
 	badRecords      int   // badRecords counts the transaction records that could not be used.
 	recordFailure   error // recordFailure is the reason.
 	blocked         blockage
-	contested       keySet // contested has the keys that the group has waited for.
+	contested       keySet // contested has the keys that the batch has waited for.
 	claims          claims
 	took            phaseTimes
 	committedHotKey bool          // committedHotKey is set if several members shared a locked key at the commit.
 	unlocked        chan struct{} // unlocked is closed once the last attempt has unlocked its keys.
 }
 
-// attempt is one try to commit, under one transaction id. It lasts from group.open to group.endAttempt.
+// attempt is one try to commit, under one transaction id. It lasts from batch.open to batch.endAttempt.
 type attempt struct {
 	record *record      // record is where the attempt commits. It is nil between attempts, and without writes.
 	tried  []string     // tried has the keys that the attempt has tried to lock, even for former members. It is sorted.
@@ -77,7 +77,7 @@ func (a *attempt) hasTried(name string) bool {
 	return found
 }
 
-// blockage is a group's latest wait for one other request. It is zero if the group has never waited.
+// blockage is a batch's latest wait for one other request. It is zero if the batch has never waited.
 type blockage struct {
 	by    coord.Since // by is the start time of the other request, which identifies that request.
 	began time.Time
@@ -88,9 +88,9 @@ type phaseTimes struct {
 	collect, check, commit time.Duration
 }
 
-// key is a key of a group.
+// key is a key of a batch.
 type key struct {
-	// group.index derives these fields from the members.
+	// batch.index derives these fields from the members.
 	name     string
 	users    []*member
 	writable bool
@@ -106,13 +106,13 @@ type key struct {
 	use keyUse
 }
 
-// keyOperation is the progress of locking or reading a key, during one call of group.gather.
+// keyOperation is the progress of locking or reading a key, during one call of batch.gather.
 type keyOperation struct {
-	pending bool // pending is set while the group waits for the result.
+	pending bool // pending is set while the batch waits for the result.
 	sent    bool // sent is set once the operation has started.
 }
 
-// keyUse is what the outcomes so far have done with a key, during one call of group.decide.
+// keyUse is what the outcomes so far have done with a key, during one call of batch.decide.
 type keyUse struct {
 	read bool // read is set once a member has used the key.
 	// provisional is the version of the key's last change. The real version is chosen only when the key is unlocked.
@@ -120,7 +120,7 @@ type keyUse struct {
 	provisional coord.ChangeID
 }
 
-// inFlight reports whether the group waits for a response of the key's replicas.
+// inFlight reports whether the batch waits for a response of the key's replicas.
 func (k *key) inFlight() bool { return k.op.pending && k.op.sent }
 
 // isBlocked reports whether another request had locked or claimed the key at the last read.
@@ -129,8 +129,8 @@ func (k *key) isBlocked() bool { return k.blocker != 0 }
 // everyMember is the filter that matches all members.
 func everyMember(*member) bool { return true }
 
-func newGroup(q *queue, members []*member) *group {
-	g := &group{
+func newBatch(q *queue, members []*member) *batch {
+	b := &batch{
 		m:           q.m,
 		queue:       q,
 		tenant:      q.tenant,
@@ -138,21 +138,21 @@ func newGroup(q *queue, members []*member) *group {
 		since:       members[0].since,
 		members:     members,
 		memberEnded: make(chan struct{}, 1),
-		ranges:      rangesOf(members[0]), // A member with ranges is the only member of its group.
+		ranges:      rangesOf(members[0]), // A member with ranges is the only member of its batch.
 	}
 	for _, tx := range members {
-		g.since = min(g.since, tx.since)
+		b.since = min(b.since, tx.since)
 	}
-	g.deadline = g.began.Add(g.m.options.WriteTimeout)
-	return g
+	b.deadline = b.began.Add(b.m.options.WriteTimeout)
+	return b
 }
 
-// expired reports whether the group's deadline has passed.
-func (g *group) expired() bool { return !time.Now().Before(g.deadline) }
+// expired reports whether the batch's deadline has passed.
+func (b *batch) expired() bool { return !time.Now().Before(b.deadline) }
 
 // latestDeadline returns the latest deadline of the members.
-func (g *group) latestDeadline() (deadline time.Time) {
-	for _, tx := range g.members {
+func (b *batch) latestDeadline() (deadline time.Time) {
+	for _, tx := range b.members {
 		if tx.Deadline.After(deadline) {
 			deadline = tx.Deadline
 		}
@@ -161,142 +161,142 @@ func (g *group) latestDeadline() (deadline time.Time) {
 }
 
 // run works until no member is left or the deadline has passed, and returns the members that must run again.
-func (g *group) run() (unfinished []*member) {
-	ctx, cancel := context.WithDeadline(g.queue.ctx, g.deadline)
+func (b *batch) run() (unfinished []*member) {
+	ctx, cancel := context.WithDeadline(b.queue.ctx, b.deadline)
 	defer cancel()
-	g.ctx = ctx
-	// A claim asks later requests to leave a key alone. If an earlier group had to wait for these keys, this one claims
-	// them from the start. Other groups claim only after they were disturbed.
-	g.claims = claims{keys: g.expectsContention}
+	b.ctx = ctx
+	// A claim asks later requests to leave a key alone. If an earlier batch had to wait for these keys, this one claims
+	// them from the start. Other batches claim only after they were disturbed.
+	b.claims = claims{keys: b.expectsContention}
 
 	// The initial members enter in the same way as those that join later.
-	initial := g.members
-	g.members = nil
-	g.admit(initial)
-	if !g.needsLocks() {
-		g.m.count(&g.m.stats.Attempts, 1) // A group that writes counts an attempt for each round and each record.
+	initial := b.members
+	b.members = nil
+	b.admit(initial)
+	if !b.needsLocks() {
+		b.m.count(&b.m.stats.Attempts, 1) // A batch that writes counts an attempt for each round and each record.
 	}
 
-	// Each step runs one phase. A group that expects contention uses the first to place its claims, before any lock.
-	for first := true; len(g.members) > 0 && !g.expired(); first = false {
-		err := g.step(first)
-		// The group's deadline fails nobody, because a member with a later deadline can run in another group.
-		if err != nil && !g.expired() {
-			for _, tx := range g.members {
+	// Each step runs one phase. A batch that expects contention uses the first to place its claims, before any lock.
+	for first := true; len(b.members) > 0 && !b.expired(); first = false {
+		err := b.step(first)
+		// The batch's deadline fails nobody, because a member with a later deadline can run in another batch.
+		if err != nil && !b.expired() {
+			for _, tx := range b.members {
 				tx.fail(err)
 			}
 		}
-		g.removeEnded()
+		b.removeEnded()
 	}
 
-	g.release(nil) // An attempt that has not committed may still hold locks.
-	g.endClaims()
-	if g.committedHotKey {
-		// The next group could not lock the key before the unlock anyway. If that group starts only then, it includes
+	b.release(nil) // An attempt that has not committed may still hold locks.
+	b.endClaims()
+	if b.committedHotKey {
+		// The next batch could not lock the key before the unlock anyway. If that batch starts only then, it includes
 		// the next transactions of the clients that have just had their responses.
-		backoff.Wait(g.ctx, gatherTrips*g.m.trip(g.tenant, ""), g.unlocked)
+		backoff.Wait(b.ctx, gatherTrips*b.m.trip(b.tenant, ""), b.unlocked)
 	}
 
 	// Postponed and remaining members run again, unless they have ended or their own deadline has passed.
-	return slices.DeleteFunc(append(g.unfinished, g.members...), func(tx *member) bool {
+	return slices.DeleteFunc(append(b.unfinished, b.members...), func(tx *member) bool {
 		return tx.ended() || !time.Now().Before(tx.Deadline)
 	})
 }
 
-// step runs the phase of the protocol that the group needs next. first is set for the group's first step.
-func (g *group) step(first bool) error {
+// step runs the phase of the protocol that the batch needs next. first is set for the batch's first step.
+func (b *batch) step(first bool) error {
 	switch {
-	case first && g.expectsContention:
-		// The group claims its place in line before it locks any key. Groups that lock at the same time would each
+	case first && b.expectsContention:
+		// The batch claims its place in line before it locks any key. Batches that lock at the same time would each
 		// get some of the keys, and have to give them up again.
-		return g.phase("wait", g.pollKeys)
-	case g.blocker() != 0:
-		return g.phase("wait", g.wait)
-	case g.attempt.record == nil && g.needsLocks():
-		g.rounds.obstacle = g.roundObstacle()
-		if g.rounds.obstacle == coord.PathOneRound {
-			return g.runRound()
+		return b.phase("wait", b.pollKeys)
+	case b.blocker() != 0:
+		return b.phase("wait", b.wait)
+	case b.attempt.record == nil && b.needsLocks():
+		b.rounds.obstacle = b.roundObstacle()
+		if b.rounds.obstacle == coord.PathOneRound {
+			return b.runRound()
 		}
 		// The record must be open before the first lock, or others would take that lock for abandoned.
-		return g.phase("open", g.open)
-	case !g.complete():
-		return g.phase("collect", g.collect)
+		return b.phase("open", b.open)
+	case !b.complete():
+		return b.phase("collect", b.collect)
 	default:
-		return g.conclude()
+		return b.conclude()
 	}
 }
 
-// admit adds members to the group.
-func (g *group) admit(members []*member) {
+// admit adds members to the batch.
+func (b *batch) admit(members []*member) {
 	if len(members) == 0 {
 		return
 	}
 
 	for _, tx := range members {
 		tx.do(func() error {
-			tx.onEnd = g.signalMemberEnded
+			tx.onEnd = b.signalMemberEnded
 			tx.admitted = true
-			tx.path = cmp.Or(tx.obstacle, g.rounds.obstacle)
+			tx.path = cmp.Or(tx.obstacle, b.rounds.obstacle)
 			return nil
 		})
 		if tx.delayed {
 			tx.trace("queue", tx.began, nil)
 		}
 	}
-	g.members = append(g.members, members...)
-	g.index()
+	b.members = append(b.members, members...)
+	b.index()
 }
 
-// signalMemberEnded wakes the group if it waits for keys. Any goroutine may call it.
-func (g *group) signalMemberEnded() {
+// signalMemberEnded wakes the batch if it waits for keys. Any goroutine may call it.
+func (b *batch) signalMemberEnded() {
 	select {
-	case g.memberEnded <- struct{}{}:
+	case b.memberEnded <- struct{}{}:
 	default:
 	}
 }
 
 // removeEnded removes the members that have ended.
-func (g *group) removeEnded() { g.remove((*member).ended) }
+func (b *batch) removeEnded() { b.remove((*member).ended) }
 
-// remove takes members out of the group, and returns those that have not ended.
-func (g *group) remove(leaves func(*member) bool) (removed []*member) {
-	before := len(g.members)
-	g.members = slices.DeleteFunc(g.members, func(tx *member) bool {
+// remove takes members out of the batch, and returns those that have not ended.
+func (b *batch) remove(leaves func(*member) bool) (removed []*member) {
+	before := len(b.members)
+	b.members = slices.DeleteFunc(b.members, func(tx *member) bool {
 		goes := leaves(tx)
 		if goes && !tx.ended() {
 			removed = append(removed, tx)
 		}
 		return goes
 	})
-	if len(g.members) < before {
-		g.index()
+	if len(b.members) < before {
+		b.index()
 	}
 	return removed
 }
 
-// index derives the group's keys from the members. A key that no member uses any more keeps its lock until the end.
-func (g *group) index() {
-	g.keys = slices.Clone(g.keys) // The list needs a new array, because a running gather still uses the former one.
+// index derives the batch's keys from the members. A key that no member uses any more keeps its lock until the end.
+func (b *batch) index() {
+	b.keys = slices.Clone(b.keys) // The list needs a new array, because a running gather still uses the former one.
 
 	// Find the users of each key anew. A known key keeps what was collected for it.
-	for _, k := range g.keys {
+	for _, k := range b.keys {
 		k.users = k.users[:0]
 	}
-	for _, tx := range g.members {
+	for _, tx := range b.members {
 		tx.size = 0
 		for name := range tx.keys {
-			i, found := g.search(name)
+			i, found := b.search(name)
 			if !found {
-				g.keys = slices.Insert(g.keys, i, &key{name: name})
+				b.keys = slices.Insert(b.keys, i, &key{name: name})
 			}
-			k := g.keys[i]
+			k := b.keys[i]
 			k.users = append(k.users, tx)
 			tx.size += len(k.state.Value)
 		}
 	}
-	g.keys = slices.DeleteFunc(g.keys, func(k *key) bool { return len(k.users) == 0 })
+	b.keys = slices.DeleteFunc(b.keys, func(k *key) bool { return len(k.users) == 0 })
 
-	for _, k := range g.keys {
+	for _, k := range b.keys {
 		writable := slices.ContainsFunc(k.users, func(tx *member) bool { return tx.keys[k.name] })
 		if writable && !k.writable {
 			k.collected = false // The key was at most read so far, and now needs a lock.
@@ -305,30 +305,30 @@ func (g *group) index() {
 	}
 }
 
-// search returns the position that a name has in g.keys, or would have there.
-func (g *group) search(name string) (i int, found bool) {
-	return slices.BinarySearchFunc(g.keys, name, func(k *key, name string) int { return strings.Compare(k.name, name) })
+// search returns the position that a name has in b.keys, or would have there.
+func (b *batch) search(name string) (i int, found bool) {
+	return slices.BinarySearchFunc(b.keys, name, func(k *key, name string) int { return strings.Compare(k.name, name) })
 }
 
-// key returns the group's key with a name, or nil.
-func (g *group) key(name string) *key {
-	if i, found := g.search(name); found {
-		return g.keys[i]
+// key returns the batch's key with a name, or nil.
+func (b *batch) key(name string) *key {
+	if i, found := b.search(name); found {
+		return b.keys[i]
 	}
 	return nil
 }
 
-// invite admits the members that wait for the group's keys and pass the filter.
+// invite admits the members that wait for the batch's keys and pass the filter.
 // A member may join only before the check, or the member would take place before it has begun.
-func (g *group) invite(fits func(*member) bool) {
-	room := g.members[0].groupLimit - len(g.members)
-	g.admit(g.queue.join(g, room, fits))
+func (b *batch) invite(fits func(*member) bool) {
+	room := b.members[0].batchLimit - len(b.members)
+	b.admit(b.queue.join(b, room, fits))
 }
 
-// covers reports whether a member needs no key and no lock beyond those of the group.
-func (g *group) covers(tx *member) bool {
+// covers reports whether a member needs no key and no lock beyond those of the batch.
+func (b *batch) covers(tx *member) bool {
 	for name, writable := range tx.keys {
-		k := g.key(name)
+		k := b.key(name)
 		if k == nil || (writable && !k.writable) {
 			return false
 		}
@@ -337,54 +337,54 @@ func (g *group) covers(tx *member) bool {
 }
 
 // conclude checks that no key has changed, runs the members' functions, and commits the changes.
-// Members that remain in the group afterwards go on with the group's next step.
-func (g *group) conclude() error {
-	g.prepareCommit()
-	// This is the last chance to join. The group takes place just before the check, so a member that joined later
+// Members that remain in the batch afterwards go on with the batch's next step.
+func (b *batch) conclude() error {
+	b.prepareCommit()
+	// This is the last chance to join. The batch takes place just before the check, so a member that joined later
 	// could take place before its request.
-	g.invite(g.covers)
+	b.invite(b.covers)
 
 	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
 	// read would count as expired.
-	now := g.m.options.Wall()
-	if err := g.phase("check", func() error { return g.checkAt(now) }); err != nil {
+	now := b.m.options.Wall()
+	if err := b.phase("check", func() error { return b.checkAt(now) }); err != nil {
 		return err
 	}
-	if !g.complete() || !g.ranges.confirmed() {
+	if !b.complete() || !b.ranges.confirmed() {
 		// Another request has interfered. Without claims, that could happen before every further check.
-		g.markDelayed()
-		g.beginClaims()
+		b.markDelayed()
+		b.beginClaims()
 		return nil
 	}
 
-	d := g.decide(now)
+	d := b.decide(now)
 	if d == nil {
 		return nil // A function needs more keys, or a member has dropped out.
 	}
 	if len(d.changes) == 0 {
-		g.respond(d) // The check alone has shown that the values existed together.
+		b.respond(d) // The check alone has shown that the values existed together.
 		return nil
 	}
 
 	// No response leaves before the commit, because even a refusal may depend on an earlier member's change.
 	var committed bool
-	err := g.phase("commit", func() (err error) {
-		committed, err = g.commit(d)
+	err := b.phase("commit", func() (err error) {
+		committed, err = b.commit(d)
 		return err
 	})
 	if !committed {
-		return g.handleFailedCommit(d, err)
+		return b.handleFailedCommit(d, err)
 	}
 
 	// A written key with several users is likely to be wanted again, so run waits for its unlock.
-	g.committedHotKey = slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable && len(k.users) > 1 })
-	g.respond(d)
+	b.committedHotKey = slices.ContainsFunc(b.keys, func(k *key) bool { return k.writable && len(k.users) > 1 })
+	b.respond(d)
 	return nil
 }
 
 // handleFailedCommit decides how the members go on after a commit that has failed with err. A nil err means that
 // another request has aborted the attempt. The result is the error for the remaining members, or nil if they try again.
-func (g *group) handleFailedCommit(d *decision, err error) error {
+func (b *batch) handleFailedCommit(d *decision, err error) error {
 	if errors.Is(err, errCommitInDoubt) {
 		// A member with changes must not run again, or it could take effect twice. A member without changes has had no
 		// effect. Its response may depend on the commit, so that member runs again.
@@ -398,36 +398,36 @@ func (g *group) handleFailedCommit(d *decision, err error) error {
 
 	// Only here is the commit known to have had no effect. markDelayed lets the members end as "not applied" again,
 	// and ends those that are too close to their deadlines for another try.
-	g.markDelayed()
+	b.markDelayed()
 	switch {
 	case err == nil:
 		// A slow function may be why the attempt was aborted, and would cause the next abort too.
-		slow := g.remove(func(tx *member) bool { return tx.slow })
+		slow := b.remove(func(tx *member) bool { return tx.slow })
 		if len(slow) > 0 {
-			g.queue.detach(slow)
+			b.queue.detach(slow)
 		}
 		return nil
-	case len(g.members) > 1:
-		// One member's change may be the reason, for example on a full disk, so all try again in smaller groups.
-		// The first of these groups has 1 member, and each further one may be as large as all before it.
-		g.postpone(everyMember, 1)
+	case len(b.members) > 1:
+		// One member's change may be the reason, for example on a full disk, so all try again in smaller batches.
+		// The first of these batches has 1 member, and each further one may be as large as all before it.
+		b.postpone(everyMember, 1)
 		return nil
 	default:
-		return err // No other member can have caused the failure, so a smaller group would not help.
+		return err // No other member can have caused the failure, so a smaller batch would not help.
 	}
 }
 
-// leaveQueue lets the waiting members start without waiting for the group, as if it were another coordinator's.
-func (g *group) leaveQueue() {
-	g.queue.finish(g, g.unfinished)
+// leaveQueue lets the waiting members start without waiting for the batch, as if it were another coordinator's.
+func (b *batch) leaveQueue() {
+	b.queue.finish(b, b.unfinished)
 
 	// The queue owns the slice and the map now.
-	g.unfinished = nil
-	g.contested = nil
+	b.unfinished = nil
+	b.contested = nil
 }
 
-// respond ends the members whose functions have run, and leaves the other members for a later group.
-func (g *group) respond(d *decision) {
+// respond ends the members whose functions have run, and leaves the other members for a later batch.
+func (b *batch) respond(d *decision) {
 	for _, o := range d.outcomes {
 		if o.err != nil {
 			// member.fail could turn a timeout into an error that clients retry. A function that has used up the time
@@ -435,63 +435,63 @@ func (g *group) respond(d *decision) {
 			o.member.do(func() error { return o.err })
 			continue
 		}
-		g.m.store.Charge(g.tenant, o.sharedBytes)
+		b.m.store.Charge(b.tenant, o.sharedBytes)
 		o.member.succeed(o.result)
 	}
 
-	// The size of the next group depends on how many members this one has served. Otherwise each group could lock the
+	// The size of the next batch depends on how many members this one has served. Otherwise each batch could lock the
 	// keys of all members, and serve only a few of them.
-	g.postpone(everyMember, min(2*len(d.outcomes)+d.readyNext, maxMembers))
+	b.postpone(everyMember, min(2*len(d.outcomes)+d.readyNext, maxMembers))
 }
 
-// postpone leaves members for later groups. The first of these groups has at most limit members. Each further group
-// may be as large as all before it, because the reason for a small group is usually a single member.
-func (g *group) postpone(leaves func(*member) bool, limit int) {
-	for i, tx := range g.remove(leaves) {
+// postpone leaves members for later batches. The first of these batches has at most limit members. Each further batch
+// may be as large as all before it, because the reason for a small batch is usually a single member.
+func (b *batch) postpone(leaves func(*member) bool, limit int) {
+	for i, tx := range b.remove(leaves) {
 		tx.postponed = true
-		tx.setGroupLimit(max(limit, i))
+		tx.setBatchLimit(max(limit, i))
 		tx.markDelayed()
-		g.unfinished = append(g.unfinished, tx)
+		b.unfinished = append(b.unfinished, tx)
 	}
 }
 
-func (g *group) markDelayed() {
-	for _, tx := range g.members {
+func (b *batch) markDelayed() {
+	for _, tx := range b.members {
 		tx.markDelayed()
 	}
 }
 
 // complete reports whether all keys and ranges have been read, and all writable keys locked.
-func (g *group) complete() bool {
-	return g.ranges.collected() && !slices.ContainsFunc(g.keys, func(k *key) bool { return !k.collected })
+func (b *batch) complete() bool {
+	return b.ranges.collected() && !slices.ContainsFunc(b.keys, func(k *key) bool { return !k.collected })
 }
 
-// needsLocks reports whether the group may write, and so must lock, at least one key.
-func (g *group) needsLocks() bool {
-	return slices.ContainsFunc(g.keys, func(k *key) bool { return k.writable })
+// needsLocks reports whether the batch may write, and so must lock, at least one key.
+func (b *batch) needsLocks() bool {
+	return slices.ContainsFunc(b.keys, func(k *key) bool { return k.writable })
 }
 
 // pollInterval is Manager.pollInterval for the first key, as an estimate for all keys.
-func (g *group) pollInterval() time.Duration {
-	return g.m.pollInterval(g.tenant, g.anyName())
+func (b *batch) pollInterval() time.Duration {
+	return b.m.pollInterval(b.tenant, b.anyName())
 }
 
 // trip is Manager.trip for the first key, as an estimate for all keys.
-func (g *group) trip() time.Duration {
-	return g.m.trip(g.tenant, g.anyName())
+func (b *batch) trip() time.Duration {
+	return b.m.trip(b.tenant, b.anyName())
 }
 
 // phase runs a part of the protocol, and records the duration in the members' traces.
-func (g *group) phase(name string, run func() error) error {
+func (b *batch) phase(name string, run func() error) error {
 	began := time.Now()
 	err := run()
-	g.tracePhase(name, began, err)
+	b.tracePhase(name, began, err)
 	return err
 }
 
 // tracePhase records in the members' traces a phase that has just ended.
-func (g *group) tracePhase(name string, began time.Time, err error) {
-	for _, tx := range g.members {
+func (b *batch) tracePhase(name string, began time.Time, err error) {
+	for _, tx := range b.members {
 		tx.trace(name, began, err)
 	}
 }

@@ -28,15 +28,15 @@ type finding struct {
 
 // gather starts an operation for each key, and passes each result to take. window is the initial number of operations
 // in flight. gather stops waiting for a key that has no member left, and drops that key's result.
-// The only error is that of the group's deadline.
-func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding)) error {
+// The only error is that of the batch's deadline.
+func (b *batch) gather(keys []*key, window int, start func(*key, chan<- finding), take func(*finding)) error {
 	findings := make(chan finding, len(keys)) // There is room for all results, so that a late one blocks nobody.
 	for _, k := range keys {
 		k.op = keyOperation{pending: true}
 	}
 	flow := flowControl{window: window, limit: max(window, maxWindow), pending: len(keys)}
 
-	tolerance := g.tolerance()
+	tolerance := b.tolerance()
 	stalled := time.NewTimer(tolerance)
 	defer stalled.Stop()
 
@@ -59,37 +59,37 @@ func (g *group) gather(keys []*key, window int, start func(*key, chan<- finding)
 				flow.end(f.key)
 				take(&f)
 			}
-		case <-g.memberEnded:
-			g.removeEnded()
-			g.abandonUnused(keys, &flow)
+		case <-b.memberEnded:
+			b.removeEnded()
+			b.abandonUnused(keys, &flow)
 		case <-stalled.C:
 			// Silent replicas must not delay the transactions on other keys. The members that need those replicas move
-			// to a group of their own. If the group cannot be split that way, the queue stops waiting for it.
+			// to a batch of their own. If the batch cannot be split that way, the queue stops waiting for it.
 			stalled.Reset(tolerance)
-			separated := g.separate((*key).inFlight)
+			separated := b.separate((*key).inFlight)
 			if !separated {
-				g.leaveQueue()
+				b.leaveQueue()
 			}
-			g.abandonUnused(keys, &flow)
-		case <-g.ctx.Done():
-			return cluster.AbandonError(g.ctx)
+			b.abandonUnused(keys, &flow)
+		case <-b.ctx.Done():
+			return cluster.AbandonError(b.ctx)
 		}
 	}
 	return nil
 }
 
 // abandonUnused stops waiting for the keys that no member needs any more.
-func (g *group) abandonUnused(keys []*key, flow *flowControl) {
+func (b *batch) abandonUnused(keys []*key, flow *flowControl) {
 	for _, k := range keys {
 		// The transaction record has no users of its own, but every member needs it.
-		needed := len(g.members) > 0 && (len(k.users) > 0 || coord.IsRecordKey(k.name))
+		needed := len(b.members) > 0 && (len(k.users) > 0 || coord.IsRecordKey(k.name))
 		if k.op.pending && !needed {
 			flow.end(k)
 		}
 	}
 }
 
-// flowControl counts the operations of one call of group.gather.
+// flowControl counts the operations of one call of batch.gather.
 type flowControl struct {
 	window   int // window is how many operations may be in flight.
 	limit    int // limit is the largest window.
@@ -120,12 +120,12 @@ func (c *flowControl) resize(valueBytes int) {
 	}
 }
 
-// failKey ends the members that use a key which cannot be read or locked. An error at the group's deadline is left to
+// failKey ends the members that use a key which cannot be read or locked. An error at the batch's deadline is left to
 // member.await, because a member's deadline may be later, and the error depends on whose deadline it is.
-func (g *group) failKey(k *key, err error) {
+func (b *batch) failKey(k *key, err error) {
 	k.collected = false
 	for _, tx := range k.users {
-		if !g.expired() {
+		if !b.expired() {
 			tx.fail(err)
 		}
 	}
@@ -133,48 +133,48 @@ func (g *group) failKey(k *key, err error) {
 
 // collect locks the writable keys, reads the others and scans the ranges, unless already done. A key that another
 // request holds is left for a later call.
-func (g *group) collect() error {
+func (b *batch) collect() error {
 	began := time.Now()
-	defer func() { g.took.collect = time.Since(began) }()
+	defer func() { b.took.collect = time.Since(began) }()
 
 	// The window depends on the spans, so it must be known before the scans replace them.
-	window := g.initialWindow()
-	if g.ranges.collected() && !g.claims.ranges { // A scan also renews the claim on its span.
-		return g.collectKeys(window)
+	window := b.initialWindow()
+	if b.ranges.collected() && !b.claims.ranges { // A scan also renews the claim on its span.
+		return b.collectKeys(window)
 	}
-	options := g.withClaim(g.claims.ranges, protocol.ReadOptions{})
-	return g.scanDuring(options, func() error { return g.collectKeys(window) })
+	options := b.withClaim(b.claims.ranges, protocol.ReadOptions{})
+	return b.scanDuring(options, func() error { return b.collectKeys(window) })
 }
 
 // collectKeys locks or reads the keys that are not collected. window is the initial number of operations in flight.
-func (g *group) collectKeys(window int) error {
-	g.claimKeysIfSlow()
-	options := g.withClaim(g.claims.keys, protocol.ReadOptions{})
+func (b *batch) collectKeys(window int) error {
+	b.claimKeysIfSlow()
+	options := b.withClaim(b.claims.keys, protocol.ReadOptions{})
 
-	missing := slices.DeleteFunc(slices.Clone(g.keys), func(k *key) bool { return k.collected })
+	missing := slices.DeleteFunc(slices.Clone(b.keys), func(k *key) bool { return k.collected })
 	for _, k := range missing {
 		k.forget()
 	}
 
 	start := func(k *key, to chan<- finding) {
 		if k.writable {
-			g.startLock(k, to)
+			b.startLock(k, to)
 		} else {
-			g.startRead(k, g.deadline, options, to)
+			b.startRead(k, b.deadline, options, to)
 		}
 	}
-	return g.gather(missing, window, start, g.takeCollected)
+	return b.gather(missing, window, start, b.takeCollected)
 }
 
 // takeCollected records what a collect has found on one key.
-func (g *group) takeCollected(f *finding) {
+func (b *batch) takeCollected(f *finding) {
 	k := f.key
 	if f.err != nil {
-		g.failKey(k, f.err)
+		b.failKey(k, f.err)
 		return
 	}
 
-	k.collected = g.observeLock(k, &f.state)
+	k.collected = b.observeLock(k, &f.state)
 	// The value under another transaction's lock does not count, because it may have been replaced already.
 	if k.collected || f.state.Lock == nil {
 		k.measure(&f.state)
@@ -183,13 +183,13 @@ func (g *group) takeCollected(f *finding) {
 
 // startLock locks a key, unless the key has another lock or an earlier request has claimed it (coord.Priority).
 // A value above key.lockableBytes is only read. The channel receives the key's state after the operation.
-func (g *group) startLock(k *key, to chan<- finding) {
-	g.attempt.noteTried(k.name) // Even an operation that fails may set the lock, so the key needs an unlock.
-	lock := g.attempt.record.lock
+func (b *batch) startLock(k *key, to chan<- finding) {
+	b.attempt.noteTried(k.name) // Even an operation that fails may set the lock, so the key needs an unlock.
+	lock := b.attempt.record.lock
 	lockable := k.lockableBytes()
 
 	req := coord.UpdateRequest{
-		Tenant:     g.tenant,
+		Tenant:     b.tenant,
 		Key:        k.name,
 		Locking:    true,
 		NeedsValue: true,
@@ -207,23 +207,23 @@ func (g *group) startLock(k *key, to chan<- finding) {
 			return coord.Mutation{Lock: lock}, found
 		},
 	}
-	g.m.store.StartUpdate(g.queue.ctx, req, func(result coord.UpdateResult, err error) {
+	b.m.store.StartUpdate(b.queue.ctx, req, func(result coord.UpdateResult, err error) {
 		state, _ := result.Response.(coord.State)
 		to <- finding{k, state, err}
 	})
 }
 
 // startRead reads a key at quorum, without waiting for a lock. The channel receives the key's state.
-func (g *group) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
+func (b *batch) startRead(k *key, deadline time.Time, options protocol.ReadOptions, to chan<- finding) {
 	if coord.IsLeaseKey(k.name) {
 		options = protocol.ReadOptions{} // The token is in the value, and a claim would hold back the renewals.
 	}
 	if options.PriorityFor > 0 && !k.writable {
-		g.claims.unlocked.put(k.name, false) // No unlock will end this claim, so it is left to endClaims.
+		b.claims.unlocked.put(k.name, false) // No unlock will end this claim, so it is left to endClaims.
 	}
 
-	req := coord.ReadRequest{Tenant: g.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}
-	g.m.store.StartRead(g.queue.ctx, req, options, &finder{k, to})
+	req := coord.ReadRequest{Tenant: b.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}
+	b.m.store.StartRead(b.queue.ctx, req, options, &finder{k, to})
 }
 
 // finder receives the result of a read.
@@ -250,9 +250,9 @@ func unlessAbsent(err error) error {
 
 // observeLock records any lock, and any other request's claim, that was found on a key. The result reports whether the
 // transaction can use the key: a writable key must have the transaction's own lock, and any other key no lock.
-func (g *group) observeLock(k *key, found *coord.State) (usable bool) {
+func (b *batch) observeLock(k *key, found *coord.State) (usable bool) {
 	lock := found.Lock
-	k.locked = g.owns(lock)
+	k.locked = b.owns(lock)
 	k.blocker = 0
 	if k.locked || (!k.writable && lock == nil) {
 		return true
@@ -260,11 +260,11 @@ func (g *group) observeLock(k *key, found *coord.State) (usable bool) {
 
 	if lock != nil {
 		k.blocker = lock.Since
-		g.m.Follow(g.tenant, k.name, lock.ID) // The owner may have died, and would then never unlock the key.
+		b.m.Follow(b.tenant, k.name, lock.ID) // The owner may have died, and would then never unlock the key.
 	}
 
 	// A claim holds back only the writers that are younger than its request.
-	yieldsToClaim := k.writable && found.Priority.Before(g.since)
+	yieldsToClaim := k.writable && found.Priority.Before(b.since)
 	if yieldsToClaim && found.Priority.Before(k.blocker) {
 		k.blocker = found.Priority.Since
 	}
@@ -272,8 +272,8 @@ func (g *group) observeLock(k *key, found *coord.State) (usable bool) {
 }
 
 // owns reports whether a lock, which may be nil, belongs to the current attempt.
-func (g *group) owns(lock *coord.Lock) bool {
-	return lock != nil && g.attempt.record != nil && lock.ID == g.attempt.record.lock.ID
+func (b *batch) owns(lock *coord.Lock) bool {
+	return lock != nil && b.attempt.record != nil && lock.ID == b.attempt.record.lock.ID
 }
 
 // unchanged reports whether a key has stayed as it was collected. The renewal of a lease is no change.
@@ -296,11 +296,11 @@ func tokenOf(lease *coord.State) int64 {
 // A check that finds a value newly expired is repeated. A multi-key round may have found that value live, and so comes
 // before this transaction. The read of the value has waited for the round, but the other reads may have missed its
 // changes. The time stays the same, or values that expire one after another would fail every check.
-func (g *group) checkAt(now time.Time) error {
+func (b *batch) checkAt(now time.Time) error {
 	for {
-		err := g.check(now)
-		passed := err == nil && g.complete() && g.ranges.confirmed()
-		if !passed || !g.foundExpiry {
+		err := b.check(now)
+		passed := err == nil && b.complete() && b.ranges.confirmed()
+		if !passed || !b.foundExpiry {
 			return err
 		}
 	}
@@ -308,75 +308,75 @@ func (g *group) checkAt(now time.Time) error {
 
 // check reads the versions of the keys, the ranges and the transaction record again, and checks expiry at now.
 // Changed keys must be locked or read anew. If the record shows that the transaction was aborted, the attempt ends.
-func (g *group) check(now time.Time) error {
+func (b *batch) check(now time.Time) error {
 	began := time.Now()
-	defer func() { g.took.check = time.Since(began) }()
-	g.foundExpiry = false
+	defer func() { b.took.check = time.Since(began) }()
+	b.foundExpiry = false
 	heads := protocol.ReadOptions{HeadOnly: true, At: now}
-	return g.scanDuring(g.withClaim(g.claims.ranges, heads), func() error { return g.checkKeys(heads) })
+	return b.scanDuring(b.withClaim(b.claims.ranges, heads), func() error { return b.checkKeys(heads) })
 }
 
 // checkKeys reads the versions of all keys and of the transaction record. A key that has changed is no longer
 // collected afterwards. If the record has changed or cannot be read, the attempt ends.
-func (g *group) checkKeys(heads protocol.ReadOptions) error {
-	g.claimKeysIfSlow()
-	headsWithClaim := g.withClaim(g.claims.keys, heads)
+func (b *batch) checkKeys(heads protocol.ReadOptions) error {
+	b.claimKeysIfSlow()
+	headsWithClaim := b.withClaim(b.claims.keys, heads)
 
 	// The record is read too. If only the commit found the record without a quorum, the outcome could be in doubt.
-	keys := g.keys
+	keys := b.keys
 	var record finding
-	if g.attempt.record != nil {
-		record.key = &key{name: g.attempt.record.key}
+	if b.attempt.record != nil {
+		record.key = &key{name: b.attempt.record.key}
 		keys = append(slices.Clip(keys), record.key)
 	}
 
 	start := func(k *key, to chan<- finding) {
 		if k == record.key {
-			g.startRead(k, g.recordDeadline(), heads, to)
+			b.startRead(k, b.recordDeadline(), heads, to)
 		} else {
-			g.startRead(k, g.deadline, headsWithClaim, to)
+			b.startRead(k, b.deadline, headsWithClaim, to)
 		}
 	}
 	take := func(f *finding) {
 		if f.key == record.key {
 			record = *f
 		} else {
-			g.takeChecked(f)
+			b.takeChecked(f)
 		}
 	}
-	err := g.gather(keys, len(keys), start, take) // Versions are small, so all reads start at once.
-	g.removeEnded()
+	err := b.gather(keys, len(keys), start, take) // Versions are small, so all reads start at once.
+	b.removeEnded()
 	if err != nil {
 		return err
 	}
 
 	switch {
-	case g.attempt.record == nil || len(g.members) == 0:
+	case b.attempt.record == nil || len(b.members) == 0:
 		// There is no record, or nobody has waited for its read.
 	case record.err != nil:
-		return g.abandonRecord(record.err)
-	case record.state.Change != g.attempt.record.change:
-		g.release(nil) // Another request has aborted the attempt, so its commit would fail.
+		return b.abandonRecord(record.err)
+	case record.state.Change != b.attempt.record.change:
+		b.release(nil) // Another request has aborted the attempt, so its commit would fail.
 	}
 	return nil
 }
 
 // takeChecked records what a check has found on one key.
-func (g *group) takeChecked(f *finding) {
+func (b *batch) takeChecked(f *finding) {
 	k := f.key
 	if f.err != nil {
-		g.failKey(k, f.err)
+		b.failKey(k, f.err)
 		return
 	}
 
-	// A key that the group has locked needs the check too, because a plain write replaces a lock.
+	// A key that the batch has locked needs the check too, because a plain write replaces a lock.
 	unchanged := k.unchanged(&f.state)
-	usable := g.observeLock(k, &f.state)
+	usable := b.observeLock(k, &f.state)
 	switch {
 	case !unchanged || !usable:
 		k.collected = false
 	case k.state.Exists && !f.state.Exists:
 		k.state.Exists = false
-		g.foundExpiry = true
+		b.foundExpiry = true
 	}
 }

@@ -15,29 +15,29 @@ import (
 const maxBadRecords = 3
 
 // open begins an attempt by taking a transaction record from the pool. The record usually is marked as open already.
-func (g *group) open() error {
-	g.notePath()
-	r, err := g.takeReachableRecord()
+func (b *batch) open() error {
+	b.notePath()
+	r, err := b.takeReachableRecord()
 	if err != nil {
 		return err
 	}
-	g.m.count(&g.m.stats.Attempts, 1)
-	g.attempt.record = r
+	b.m.count(&b.m.stats.Attempts, 1)
+	b.attempt.record = r
 
 	// Anybody may remove a lock whose record is not open, so a new or failed record must be opened first.
 	if !r.open {
-		ctx, cancel := context.WithDeadline(g.ctx, g.recordDeadline())
+		ctx, cancel := context.WithDeadline(b.ctx, b.recordDeadline())
 		defer cancel()
-		if err := g.m.open(ctx, r); err != nil {
-			if errors.Is(err, context.DeadlineExceeded) && !g.expired() {
+		if err := b.m.open(ctx, r); err != nil {
+			if errors.Is(err, context.DeadlineExceeded) && !b.expired() {
 				err = errSilent // Only the record's share of the time has passed, not the deadline of a client.
 			}
-			return g.abandonRecord(err)
+			return b.abandonRecord(err)
 		}
 	}
 
-	g.m.openSpare(r)
-	r.lock = &coord.Lock{ID: r.id, Record: r.name, Since: g.since}
+	b.m.openSpare(r)
+	r.lock = &coord.Lock{ID: r.id, Record: r.name, Since: b.since}
 	return nil
 }
 
@@ -61,34 +61,34 @@ func (m *Manager) openSpare(taken *record) {
 
 // prepareCommit runs the first phase of the commit beside the check. Only conditional operations change a record, so an
 // abort in between has a higher ballot, and the commit then finds it in a second round.
-func (g *group) prepareCommit() {
-	if r := g.attempt.record; r != nil {
-		g.m.store.Prepare(coord.UpdateRequest{Tenant: g.tenant, Key: r.key, Invites: coord.Invitation(r.id)})
+func (b *batch) prepareCommit() {
+	if r := b.attempt.record; r != nil {
+		b.m.store.Prepare(coord.UpdateRequest{Tenant: b.tenant, Key: r.key, Invites: coord.Invitation(r.id)})
 	}
 }
 
 // recordDeadline returns the deadline of an operation on the transaction record. Half of the remaining time is kept
 // for trying another record, in case this record's replicas do not respond. A short deadline alone does not put a
 // record out of use.
-func (g *group) recordDeadline() time.Time {
-	return time.Now().Add(max(time.Until(g.latestDeadline())/2, graceTrips*g.trip()))
+func (b *batch) recordDeadline() time.Time {
+	return time.Now().Add(max(time.Until(b.latestDeadline())/2, graceTrips*b.trip()))
 }
 
 // abandonRecord ends an attempt whose transaction record has failed with err. The result is nil if the transaction
 // may try again with another record.
-func (g *group) abandonRecord(err error) error {
-	g.attempt.record.failure = err
-	g.release(nil)
-	g.badRecords++
+func (b *batch) abandonRecord(err error) error {
+	b.attempt.record.failure = err
+	b.release(nil)
+	b.badRecords++
 
 	// Each further record has less time, so it may time out where an earlier one has learnt the cause.
-	if errors.Is(err, errSilent) && errors.Is(g.recordFailure, coord.ErrNoQuorum) {
-		err = g.recordFailure
+	if errors.Is(err, errSilent) && errors.Is(b.recordFailure, coord.ErrNoQuorum) {
+		err = b.recordFailure
 	}
-	g.recordFailure = err
+	b.recordFailure = err
 
 	// Another record may have other replicas, but that does not help if the tenant is gone.
-	if g.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
+	if b.badRecords == maxBadRecords || errors.Is(err, coord.ErrTenantNotFound) {
 		return err
 	}
 	return nil
@@ -96,30 +96,30 @@ func (g *group) abandonRecord(err error) error {
 
 // commit stores the changes in the transaction record, and ends the attempt. The result is false without an error if
 // another request has aborted the attempt. The error wraps errCommitInDoubt if the changes may take effect.
-func (g *group) commit(d *decision) (committed bool, err error) {
+func (b *batch) commit(d *decision) (committed bool, err error) {
 	began := time.Now()
-	r := g.attempt.record
+	r := b.attempt.record
 	value := encodeCommit(r.id, d.changes)
-	if err := g.checkCommit(d.changes, value); err != nil {
-		g.m.options.Report(context.Background(), coord.InvariantWork, err)
-		g.release(nil)
+	if err := b.checkCommit(d.changes, value); err != nil {
+		b.m.options.Report(context.Background(), coord.InvariantWork, err)
+		b.release(nil)
 		return false, err
 	}
 
 	totals := d.totals()
-	g.attempt.report = d.newChangeReport()
+	b.attempt.report = d.newChangeReport()
 
-	// The check was in time, so the commit may outlast the group's deadline for a member that has joined late.
-	ctx, cancel := context.WithDeadline(g.queue.ctx, g.latestDeadline())
+	// The check was in time, so the commit may outlast the batch's deadline for a member that has joined late.
+	ctx, cancel := context.WithDeadline(b.queue.ctx, b.latestDeadline())
 	defer cancel()
-	committed, err = g.storeCommit(ctx, value, totals)
+	committed, err = b.storeCommit(ctx, value, totals)
 	failure, _ := errors.AsType[*coord.WriteError](err)
 	inDoubt := failure != nil && failure.Outcome == coord.InDoubt
 
-	if inDoubt && len(g.members) > 1 {
+	if inDoubt && len(b.members) > 1 {
 		// One member's change may be why replicas refuse the commit, and should not leave the others in doubt.
 		// An abort settles the outcome: it either finds the commit, or rules the commit out.
-		changes, abortErr := g.m.abort(ctx, g.tenant, r.lock)
+		changes, abortErr := b.m.abort(ctx, b.tenant, r.lock)
 		if abortErr == nil {
 			inDoubt = false
 			committed = changes != nil
@@ -128,38 +128,38 @@ func (g *group) commit(d *decision) (committed bool, err error) {
 
 	if inDoubt {
 		// Unlocking the keys without their changes would lose those changes if the commit has taken effect.
-		g.releaseInDoubt()
+		b.releaseInDoubt()
 		return false, fmt.Errorf("%w: %w", errCommitInDoubt, failure.Err)
 	}
 	if !committed {
-		g.release(nil)
+		b.release(nil)
 		return false, err
 	}
 
-	g.took.commit = time.Since(began)
-	g.m.countCommit(len(value), totals)
-	g.release(d.changes)
+	b.took.commit = time.Since(began)
+	b.m.countCommit(len(value), totals)
+	b.release(d.changes)
 	return true, nil
 }
 
 // checkCommit returns a coord.ErrInvariant unless the unlocks can apply all changes of an encoded commit.
-func (g *group) checkCommit(changes map[string]coord.Mutation, encoded []byte) error {
-	id := g.attempt.record.id
+func (b *batch) checkCommit(changes map[string]coord.Mutation, encoded []byte) error {
+	id := b.attempt.record.id
 	for name := range changes {
 		// Only an unlock applies a change, so the client would be told of a change that never happens.
-		if k := g.key(name); k == nil || !k.locked || !g.attempt.hasTried(name) {
+		if k := b.key(name); k == nil || !k.locked || !b.attempt.hasTried(name) {
 			return coord.Invariant("transaction %v changes a key that it has not locked", id)
 		}
 	}
-	if !g.m.options.CheckInvariants {
+	if !b.m.options.CheckInvariants {
 		return nil
 	}
 
 	// The owner unlocks from its memory. Only after its crash does anybody depend on the record.
 	held, err := decodeEntry(&coord.State{Exists: true, Value: encoded})
 	decoded, changesErr := held.changesOf(id)
-	same := maps.EqualFunc(changes, decoded, func(a, b coord.Mutation) bool {
-		return a.Kind == b.Kind && a.Type == b.Type && a.Expires == b.Expires && bytes.Equal(a.Value, b.Value)
+	same := maps.EqualFunc(changes, decoded, func(x, y coord.Mutation) bool {
+		return x.Kind == y.Kind && x.Type == y.Type && x.Expires == y.Expires && bytes.Equal(x.Value, y.Value)
 	})
 	if err != nil || changesErr != nil || !same {
 		return coord.Invariant("the record of transaction %v does not yield its %d changes", id, len(changes))
@@ -168,13 +168,13 @@ func (g *group) checkCommit(changes map[string]coord.Mutation, encoded []byte) e
 }
 
 // storeCommit writes an encoded commit to the attempt's record, if the record is still open for the attempt.
-func (g *group) storeCommit(ctx context.Context, value []byte, totals commitTotals) (stored bool, err error) {
-	id := g.attempt.record.id // The function below may outlive the attempt, after which the record has another id.
+func (b *batch) storeCommit(ctx context.Context, value []byte, totals commitTotals) (stored bool, err error) {
+	id := b.attempt.record.id // The function below may outlive the attempt, after which the record has another id.
 	auxiliary := !totals.addsData
 
-	result, err := g.m.store.Update(ctx, coord.UpdateRequest{
-		Tenant:     g.tenant,
-		Key:        g.attempt.record.key,
+	result, err := b.m.store.Update(ctx, coord.UpdateRequest{
+		Tenant:     b.tenant,
+		Key:        b.attempt.record.key,
 		NeedsValue: true,
 		Prepaid:    totals.prepaidBytes,
 		Joins:      coord.Invitation(id), // prepareCommit has begun the round.
@@ -224,13 +224,13 @@ func (m *Manager) countCommit(recordBytes int, totals commitTotals) {
 }
 
 // endAttempt forgets the attempt. It returns the attempt's record, or nil, and the keys that the caller must unlock.
-func (g *group) endAttempt() (r *record, tried []string) {
-	r = g.attempt.record
-	tried = g.attempt.tried
-	g.attempt = attempt{}
+func (b *batch) endAttempt() (r *record, tried []string) {
+	r = b.attempt.record
+	tried = b.attempt.tried
+	b.attempt = attempt{}
 
 	// The next attempt needs its own locks. It keeps the keys that were only read, because its check covers them.
-	for _, k := range g.keys {
+	for _, k := range b.keys {
 		k.locked = false
 		if k.writable {
 			k.collected = false
@@ -241,14 +241,14 @@ func (g *group) endAttempt() (r *record, tried []string) {
 
 // release ends the current attempt, if any, and unlocks the keys. changes is nil unless the attempt has committed.
 // The unlocks are queued before release returns, and so precede this coordinator's later operations on the keys.
-func (g *group) release(changes map[string]coord.Mutation) {
-	report := g.attempt.report
-	r, keys := g.endAttempt()
+func (b *batch) release(changes map[string]coord.Mutation) {
+	report := b.attempt.report
+	r, keys := b.endAttempt()
 	if r == nil {
 		return
 	}
 
-	m := g.m
+	m := b.m
 	if r.failure != nil && len(keys) == 0 {
 		m.recycle(r, false, nil) // This needs no goroutine, because recycle does no I/O for a record that has failed.
 		return
@@ -257,13 +257,13 @@ func (g *group) release(changes map[string]coord.Mutation) {
 	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
 	// The next lock of a key may share the unlock's round of Paxos, except after a claim. A claim ends only with the
 	// unlock, and would turn away a lock in the same round.
-	if !g.claims.keys {
+	if !b.claims.keys {
 		unlocks.invites = anyLock()
 	}
 	unlocks.startAll(keys)
 
 	unlocked := make(chan struct{})
-	g.unlocked = unlocked
+	b.unlocked = unlocked
 	m.background(func() {
 		// If the record were reused earlier, others would remove the remaining locks without applying their changes.
 		err := unlocks.await(m.life)
@@ -273,13 +273,13 @@ func (g *group) release(changes map[string]coord.Mutation) {
 }
 
 // releaseInDoubt ends an attempt whose commit may have taken effect. An abort in the background decides the outcome.
-func (g *group) releaseInDoubt() {
-	report := g.attempt.report
-	r, keys := g.endAttempt()
+func (b *batch) releaseInDoubt() {
+	report := b.attempt.report
+	r, keys := b.endAttempt()
 	if r == nil {
 		return
 	}
-	m := g.m
+	m := b.m
 	m.background(func() {
 		changes, err := m.abort(m.life, r.tenant, r.lock)
 		if err == nil {

@@ -23,12 +23,12 @@ const (
 	minTrip = 2 * time.Millisecond
 )
 
-// blocker returns the start time of the oldest request that has locked a key of g or waits ahead of g, or 0.
-func (g *group) blocker() (oldest coord.Since) {
-	for _, k := range g.keys {
+// blocker returns the start time of the oldest request that has locked a key of b or waits ahead of b, or 0.
+func (b *batch) blocker() (oldest coord.Since) {
+	for _, k := range b.keys {
 		oldest = older(oldest, k.blocker)
 	}
-	for _, s := range g.ranges {
+	for _, s := range b.ranges {
 		oldest = older(oldest, s.blocker)
 	}
 	return oldest
@@ -37,121 +37,121 @@ func (g *group) blocker() (oldest coord.Since) {
 // older returns the earlier of two start times, ignoring a zero.
 func older(a, b coord.Since) coord.Since { return cmp.Or(min(a, b), max(a, b)) }
 
-// wait is the step of a group that another request blocks. The group either goes on without the blocked members, or
+// wait is the step of a batch that another request blocks. The batch either goes on without the blocked members, or
 // pauses and then reads its keys again.
-func (g *group) wait() error {
-	firstWait := g.blocked.began.IsZero()
+func (b *batch) wait() error {
+	firstWait := b.blocked.began.IsZero()
 	if firstWait {
-		g.blocked.began = time.Now()
-		g.m.count(&g.m.stats.Waits, len(g.members))
+		b.blocked.began = time.Now()
+		b.m.count(&b.m.stats.Waits, len(b.members))
 	}
-	g.reportNewConflicts()
+	b.reportNewConflicts()
 
-	// A few blocked members make way for the others, unless the group has started in order to wait for these keys.
-	// A group that has begun to wait keeps its members, and its turn, until the split below.
-	stuck := g.using((*key).isBlocked)
-	if firstWait && !g.expectsContention && g.mayPostpone(stuck) {
-		g.postpone(func(tx *member) bool { return stuck[tx] }, maxMembers)
+	// A few blocked members make way for the others, unless the batch has started in order to wait for these keys.
+	// A batch that has begun to wait keeps its members, and its turn, until the split below.
+	stuck := b.using((*key).isBlocked)
+	if firstWait && !b.expectsContention && b.mayPostpone(stuck) {
+		b.postpone(func(tx *member) bool { return stuck[tx] }, maxMembers)
 		return nil
 	}
 
-	// The group splits if a single request blocks it for long. While one request follows another, the group only waits
+	// The batch splits if a single request blocks it for long. While one request follows another, the batch only waits
 	// for its turn, and its parts would compete with each other.
-	if blocker := g.blocker(); blocker != g.blocked.by {
-		g.blocked = blockage{by: blocker, began: time.Now()}
+	if blocker := b.blocker(); blocker != b.blocked.by {
+		b.blocked = blockage{by: blocker, began: time.Now()}
 	}
-	if time.Since(g.blocked.began) > g.tolerance() {
-		separated := g.separate((*key).isBlocked)
+	if time.Since(b.blocked.began) > b.tolerance() {
+		separated := b.separate((*key).isBlocked)
 		if separated {
 			return nil
 		}
 	}
 
 	// A delayed member gives up shortly before its deadline, so that its client learns that nothing was applied.
-	g.markDelayed()
-	g.noteContestedKeys()
-	g.dropLateMembers()
-	if len(g.members) == 0 {
+	b.markDelayed()
+	b.noteContestedKeys()
+	b.dropLateMembers()
+	if len(b.members) == 0 {
 		return nil
 	}
 
-	// This is wait-die: an older request may be waiting for the group's locks, so keeping them could be a deadlock.
-	blockerIsOlder := g.blocker() <= g.since
-	if blockerIsOlder && g.mayHoldLocks() {
-		g.release(nil)
+	// This is wait-die: an older request may be waiting for the batch's locks, so keeping them could be a deadlock.
+	blockerIsOlder := b.blocker() <= b.since
+	if blockerIsOlder && b.mayHoldLocks() {
+		b.release(nil)
 	}
 
-	// The pause is random, so that competing groups do not try again in step.
-	slept := backoff.Sleep(g.ctx, rand.N(g.pollInterval()))
+	// The pause is random, so that competing batches do not try again in step.
+	slept := backoff.Sleep(b.ctx, rand.N(b.pollInterval()))
 	if !slept {
-		return cluster.AbandonError(g.ctx)
+		return cluster.AbandonError(b.ctx)
 	}
-	g.beginClaims()
-	return g.pollKeys()
+	b.beginClaims()
+	return b.pollKeys()
 }
 
 // dropLateMembers ends the waiting members that would give up before their commit, even if the keys were free now.
 // The oldest request is next. If it took the keys only to give up, all behind it would be as late when their turn came.
-func (g *group) dropLateMembers() {
-	acquire := g.trip() // The promises of a round take one round trip, and locks two.
-	if g.roundObstacle() != coord.PathOneRound {
+func (b *batch) dropLateMembers() {
+	acquire := b.trip() // The promises of a round take one round trip, and locks two.
+	if b.roundObstacle() != coord.PathOneRound {
 		acquire *= 2
 	}
-	for _, tx := range g.members {
+	for _, tx := range b.members {
 		tx.do(func() error { return tx.checkTimeLeft(tx.margin + min(acquire, tx.margin)) })
 	}
-	g.removeEnded()
+	b.removeEnded()
 }
 
-// reportNewConflicts reports the blocked keys for which the group has not waited before.
-func (g *group) reportNewConflicts() {
-	for _, k := range g.keys {
-		if k.isBlocked() && !g.contested[k.name] {
-			g.m.options.Conflict(g.tenant, k.name, true)
+// reportNewConflicts reports the blocked keys for which the batch has not waited before.
+func (b *batch) reportNewConflicts() {
+	for _, k := range b.keys {
+		if k.isBlocked() && !b.contested[k.name] {
+			b.m.options.Conflict(b.tenant, k.name, true)
 		}
 	}
 }
 
-// noteContestedKeys remembers the blocked keys, so that the queue's next group expects contention for them.
-func (g *group) noteContestedKeys() {
-	for _, k := range g.keys {
-		if k.isBlocked() && len(g.contested) < maxGroupKeys {
-			g.contested.put(k.name, true)
+// noteContestedKeys remembers the blocked keys, so that the queue's next batch expects contention for them.
+func (b *batch) noteContestedKeys() {
+	for _, k := range b.keys {
+		if k.isBlocked() && len(b.contested) < maxBatchKeys {
+			b.contested.put(k.name, true)
 		}
 	}
 }
 
-// mayPostpone reports whether the stuck members are at most half of the group, and none was postponed before.
+// mayPostpone reports whether the stuck members are at most half of the batch, and none was postponed before.
 // A member that made way for others every time would starve.
-func (g *group) mayPostpone(stuck map[*member]bool) bool {
-	if 2*len(stuck) > len(g.members) {
+func (b *batch) mayPostpone(stuck map[*member]bool) bool {
+	if 2*len(stuck) > len(b.members) {
 		return false
 	}
-	return !slices.ContainsFunc(g.members, func(tx *member) bool { return stuck[tx] && tx.postponed })
+	return !slices.ContainsFunc(b.members, func(tx *member) bool { return stuck[tx] && tx.postponed })
 }
 
-// pollKeys admits the members that wait for the group's keys, and reads which keys other requests hold or claim.
-func (g *group) pollKeys() error {
-	g.invite(everyMember)
+// pollKeys admits the members that wait for the batch's keys, and reads which keys other requests hold or claim.
+func (b *batch) pollKeys() error {
+	b.invite(everyMember)
 
-	// The claims of a group that waits last only until its next poll. It may give up, and they would block all others.
-	g.claims.waiting = true
-	brief := g.claimTime()
-	err := g.check(time.Time{})
-	g.claims.waiting = false
+	// The claims of a batch that waits last only until its next poll. It may give up, and they would block all others.
+	b.claims.waiting = true
+	brief := b.claimTime()
+	err := b.check(time.Time{})
+	b.claims.waiting = false
 
-	// If it is the group's turn, its claims must last until its next calls have passed the disks.
-	if err == nil && g.claims.keys && g.blocker() == 0 && g.claimTime() > 2*brief {
-		return g.check(time.Time{})
+	// If it is the batch's turn, its claims must last until its next calls have passed the disks.
+	if err == nil && b.claims.keys && b.blocker() == 0 && b.claimTime() > 2*brief {
+		return b.check(time.Time{})
 	}
 	return err
 }
 
 // mayHoldLocks reports whether a key may have the lock of the current attempt.
-func (g *group) mayHoldLocks() bool {
-	for _, name := range g.attempt.tried {
+func (b *batch) mayHoldLocks() bool {
+	for _, name := range b.attempt.tried {
 		// The key of a former member is not read any more, so it counts as locked.
-		if k := g.key(name); k == nil || k.locked {
+		if k := b.key(name); k == nil || k.locked {
 			return true
 		}
 	}
@@ -159,9 +159,9 @@ func (g *group) mayHoldLocks() bool {
 }
 
 // using returns the members that use a matching key.
-func (g *group) using(matches func(*key) bool) map[*member]bool {
+func (b *batch) using(matches func(*key) bool) map[*member]bool {
 	users := map[*member]bool{}
-	for _, k := range g.keys {
+	for _, k := range b.keys {
 		if matches(k) {
 			for _, tx := range k.users {
 				users[tx] = true
@@ -171,28 +171,28 @@ func (g *group) using(matches func(*key) bool) map[*member]bool {
 	return users
 }
 
-// separate moves the members that use a stuck key to a group of their own, unless that would be all members or none.
-// Nobody queues behind that group, which competes for its locks like a group of another coordinator.
-func (g *group) separate(stuck func(*key) bool) (separated bool) {
-	users := g.using(stuck)
-	if len(users) == 0 || len(users) == len(g.members) {
+// separate moves the members that use a stuck key to a batch of their own, unless that would be all members or none.
+// Nobody queues behind that batch, which competes for its locks like a batch of another coordinator.
+func (b *batch) separate(stuck func(*key) bool) (separated bool) {
+	users := b.using(stuck)
+	if len(users) == 0 || len(users) == len(b.members) {
 		return false
 	}
 
-	members := g.remove(func(tx *member) bool { return users[tx] })
+	members := b.remove(func(tx *member) bool { return users[tx] })
 	if len(members) > 0 {
-		g.queue.detach(members)
+		b.queue.detach(members)
 	}
 	return true
 }
 
 // tolerance returns how long members wait for the keys of other members: a fraction of the shortest timeout, but
 // longer than a healthy transaction holds its keys.
-func (g *group) tolerance() time.Duration {
-	shortest := g.m.options.WriteTimeout
-	for _, tx := range g.members {
+func (b *batch) tolerance() time.Duration {
+	shortest := b.m.options.WriteTimeout
+	for _, tx := range b.members {
 		shortest = min(shortest, tx.Deadline.Sub(tx.began))
 	}
-	healthyHold := min(4*graceTrips*g.trip(), g.m.options.WriteTimeout/4)
+	healthyHold := min(4*graceTrips*b.trip(), b.m.options.WriteTimeout/4)
 	return max(shortest/8, healthyHold)
 }

@@ -75,13 +75,13 @@
 // record, and unlocks the key unless the record is open. After a second the coordinator aborts the transaction by
 // deleting the open record. An abort is safe even if the owner is alive, because the owner's commit then fails.
 //
-// # Groups
+// # Batches
 //
 // The transactions of one coordinator do not compete on the storage nodes. They wait in a queue, and those that have
-// waited run as one transaction of the protocol, a group. The members' functions run one after another, each on the
+// waited run as one transaction of the protocol, a batch. The members' functions run one after another, each on the
 // changes of the earlier members, and one commit has all changes and receipts. This is group commit (DeWitt et al.,
 // "Implementation Techniques for Main Memory Database Systems", 1984). Transactions that could commit in one round
-// share a group only with those on the same replicas, or with those that want their keys. The invariants:
+// share a batch only with those on the same replicas, or with those that want their keys. The invariants:
 //
 //   - A member joins before the round or the check, so all members take place between request and response.
 //   - No response leaves before the commit, because even a refusal may depend on an earlier member's change.
@@ -98,7 +98,7 @@
 // Claims end with the transaction.
 //
 // A round trip in these rules is that of a call which waits for the disks, so slow disks make no live writer look dead.
-// With slow disks, groups also use their claims to take turns with rounds, because locks would take too long.
+// With slow disks, batches also use their claims to take turns with rounds, because locks would take too long.
 //
 // The command "make test PART=txn" tests this package, and PART=rangescan adds the transactions with ranges.
 package txn

@@ -56,7 +56,7 @@ func (f *footprint) conflicts(tx *member) bool {
 
 // blocksRange reports whether a range and the footprint share a name that one of them writes.
 func (f *footprint) blocksRange(a *coord.RangeAccess) bool {
-	if len(f.keys) > 2*maxGroupKeys {
+	if len(f.keys) > 2*maxBatchKeys {
 		return true // Only a long queue has so many keys, and waiting behind it is cheaper than comparing them.
 	}
 

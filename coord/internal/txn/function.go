@@ -13,46 +13,46 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 )
 
-// maxDecideTime is how long a group runs functions before leaving the remaining members for a later group.
+// maxDecideTime is how long a batch runs functions before leaving the remaining members for a later batch.
 const maxDecideTime = 100 * time.Millisecond
 
-// decision is the result of running the functions of a group's members, one after another.
+// decision is the result of running the functions of a batch's members, one after another.
 type decision struct {
-	g          *group
+	b          *batch
 	now        time.Time     // now is the moment of the check, by the cluster's clock.
 	commitTime time.Duration // commitTime is the time that a member must have left for the commit.
 
 	outcomes []outcome
 	changes  map[string]coord.Mutation // changes has the last change of each key.
 	size     int                       // size is at least the size of the commit.
-	// readyNext counts the members without an outcome that will probably have one in the next group.
+	// readyNext counts the members without an outcome that will probably have one in the next batch.
 	readyNext int
 }
 
-func newDecision(g *group, now time.Time) *decision {
-	for _, k := range g.keys {
+func newDecision(b *batch, now time.Time) *decision {
+	for _, k := range b.keys {
 		k.use = keyUse{}
 	}
 	return &decision{
-		g:          g,
+		b:          b,
 		now:        now,
-		outcomes:   make([]outcome, 0, len(g.members)),
-		changes:    make(map[string]coord.Mutation, len(g.attempt.tried)),
-		commitTime: g.commitTime(),
+		outcomes:   make([]outcome, 0, len(b.members)),
+		changes:    make(map[string]coord.Mutation, len(b.attempt.tried)),
+		commitTime: b.commitTime(),
 	}
 }
 
 // commitTime estimates how long the commit takes, from the check or the promises. These take one round trip, but may
 // have been delayed.
-func (g *group) commitTime() time.Duration {
-	if g.attempt.record == nil {
-		return g.took.check + min(g.took.check, g.trip()) // The accept of a round takes one round trip.
+func (b *batch) commitTime() time.Duration {
+	if b.attempt.record == nil {
+		return b.took.check + min(b.took.check, b.trip()) // The accept of a round takes one round trip.
 	}
 
 	// That of a record takes two, and waits for the disks, which the check has not done.
-	trips := g.m.store.Trips(g.tenant, g.anyName())
-	disks := g.trip() - trips.Read
-	return g.took.check + min(2*g.took.check, commitTrips*trips.Read) + max(disks, 0)
+	trips := b.m.store.Trips(b.tenant, b.anyName())
+	disks := b.trip() - trips.Read
+	return b.took.check + min(2*b.took.check, commitTrips*trips.Read) + max(disks, 0)
 }
 
 // outcome is what one member gets once the changes before it are committed.
@@ -65,22 +65,22 @@ type outcome struct {
 	sharedBytes int
 
 	// The run of the function counts only if both of these are empty.
-	missing     keySet // missing has the keys that the function needs and the group has not read or locked.
+	missing     keySet // missing has the keys that the function needs and the batch has not read or locked.
 	shortRanges ranges // shortRanges has the ranges in which the function has read beyond the span.
 }
 
-// decide runs the members' functions, each on the changes of those before it. The result is nil if the group must
+// decide runs the members' functions, each on the changes of those before it. The result is nil if the batch must
 // collect or check again. A member that needs further keys, or does not fit into the commit, gets no outcome and is
-// left for a later group. The first member is never passed over like that, so no member starves.
-func (g *group) decide(now time.Time) *decision {
-	d := newDecision(g, now)
+// left for a later batch. The first member is never passed over like that, so no member starves.
+func (b *batch) decide(now time.Time) *decision {
+	d := newDecision(b, now)
 	began := time.Now()
 	writer := rand.Uint32() // A random writer keeps the provisional versions apart from real ones.
 
-	for _, tx := range g.members {
+	for _, tx := range b.members {
 		first := len(d.outcomes) == 0
 		// The keys are locked meanwhile, and other requests abort a transaction that keeps them waiting for long.
-		if g.expired() || (!first && time.Since(began) > maxDecideTime) {
+		if b.expired() || (!first && time.Since(began) > maxDecideTime) {
 			break
 		}
 
@@ -96,26 +96,26 @@ func (g *group) decide(now time.Time) *decision {
 			o.shortRanges.lengthen()
 			return nil
 		case len(o.missing) > 0:
-			// The run does not count. The group collects the missing keys only for its first member.
+			// The run does not count. The batch collects the missing keys only for its first member.
 			declared := len(tx.Reads) + len(tx.Writes)
 			alive = tx.do(func() error { return tx.discover(o.missing, first) })
 			if alive && first {
-				g.adoptDiscoveredKeys(tx)
+				b.adoptDiscoveredKeys(tx)
 				return nil
 			}
 			if len(tx.Reads)+len(tx.Writes) > declared {
-				d.readyNext++ // The next group collects the new keys from the start.
+				d.readyNext++ // The next batch collects the new keys from the start.
 			}
 		case first || d.fits(&o):
 			d.add(o, coord.ChangeID{Timestamp: now.UnixNano(), Writer: writer, Part: uint32(len(d.outcomes))})
 		case sizeOf(o.changes) <= coord.MaxChangedBytes/maxMembers:
-			d.readyNext++ // Even a full group of such small changes fits into one commit.
+			d.readyNext++ // Even a full batch of such small changes fits into one commit.
 		}
 	}
 
 	ready := d.markCommitting()
 	if !ready {
-		g.markDelayed() // This takes back the marks, because no commit follows.
+		b.markDelayed() // This takes back the marks, because no commit follows.
 		return nil
 	}
 	return d
@@ -129,9 +129,9 @@ func (d *decision) evaluate(o *outcome) (alive bool) {
 
 	alive = tx.do(func() error {
 		d.run(o)
-		d.g.checkLimits(o)
+		d.b.checkLimits(o)
 		if o.result.Committed && len(o.missing) == 0 {
-			// A member that fails only in markCommitting makes the whole group check and decide again.
+			// A member that fails only in markCommitting makes the whole batch check and decide again.
 			return tx.checkTimeLeft(d.commitTime)
 		}
 		return nil
@@ -142,17 +142,17 @@ func (d *decision) evaluate(o *outcome) (alive bool) {
 	return alive
 }
 
-// adoptDiscoveredKeys adds a member's new keys to the group. If the member writes, and conflicts with another running
-// group now, all members return to the queue. Otherwise the two groups would compete on the storage nodes.
-func (g *group) adoptDiscoveredKeys(tx *member) {
-	g.index()
+// adoptDiscoveredKeys adds a member's new keys to the batch. If the member writes, and conflicts with another running
+// batch now, all members return to the queue. Otherwise the two batches would compete on the storage nodes.
+func (b *batch) adoptDiscoveredKeys(tx *member) {
+	b.index()
 	if !tx.MayWrite() {
 		return
 	}
 
-	extended := g.queue.extend(g, tx)
+	extended := b.queue.extend(b, tx)
 	if !extended {
-		g.postpone(everyMember, tx.groupLimit)
+		b.postpone(everyMember, tx.batchLimit)
 	}
 }
 
@@ -199,14 +199,14 @@ func (d *decision) get(k *key) coord.State {
 }
 
 // run runs a member's function, unless the response is already stored under the idempotency key. o gets the result,
-// the error, or what the group must collect before the next run. The caller holds the member's mutex.
+// the error, or what the batch must collect before the next run. The caller holds the member's mutex.
 func (d *decision) run(o *outcome) {
 	tx := o.member
 
 	// The receipt is the internal key that stores the response of a request with an idempotency key.
 	if tx.receipt != "" {
-		k := d.g.key(tx.receipt)
-		lifetime := d.g.m.options.Receipts.Of(tx.Stamp)
+		k := d.b.key(tx.receipt)
+		lifetime := d.b.m.options.Receipts.Of(tx.Stamp)
 		stored := d.get(k)
 		if !k.writable && lifetime.MayHaveEnded(&stored, d.now) {
 			o.missing.put(tx.receipt, true) // Locking the receipt shows its age, which a read does not.
@@ -241,11 +241,11 @@ func (d *decision) run(o *outcome) {
 		}
 	}
 
-	// Unless the group commits in one round, only an unlock applies a change. So each changed key must be writable.
+	// Unless the batch commits in one round, only an unlock applies a change. So each changed key must be writable.
 	for name := range changes {
-		// A key that only other members use must become this member's too. k is nil until the group indexes the key.
+		// A key that only other members use must become this member's too. k is nil until the batch indexes the key.
 		_, known := tx.keys[name]
-		if k := d.g.key(name); !known || k == nil || !k.writable {
+		if k := d.b.key(name); !known || k == nil || !k.writable {
 			o.missing.put(name, true)
 		}
 	}
@@ -280,7 +280,7 @@ func validChanges(returned map[string]coord.Mutation) (map[string]coord.Mutation
 // call calls a member's function, and notes in o what the function has missed.
 func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 	tx := o.member
-	g := d.g
+	b := d.b
 
 	// A key that an earlier run has found in a range stays with the member only if this run uses it too.
 	var used keySet
@@ -291,9 +291,9 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 			used.put(name, true)
 		}
 		// The function sees only its member's keys, and not the receipt, which is an internal key.
-		// The group lacks a key that the member has discovered since the group last indexed its keys.
+		// The batch lacks a key that the member has discovered since the batch last indexed its keys.
 		_, known := tx.keys[name]
-		if k := g.key(name); known && name != tx.receipt && k != nil {
+		if k := b.key(name); known && name != tx.receipt && k != nil {
 			return d.get(k), true
 		}
 		// The entry marks the key as missing, and false asks for a read without a lock. If the function has named the
@@ -302,12 +302,12 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 		return coord.State{}, false
 	}
 
-	// Token may be called only for the request's Leases. Those are declared keys, so the group always has them.
+	// Token may be called only for the request's Leases. Those are declared keys, so the batch always has them.
 	return tx.Run(coord.ReadView{
 		Now:   d.now,
 		Get:   get,
-		Scan:  func(access *coord.RangeAccess) iter.Seq[*coord.Entry] { return g.ranges.scan(access, o) },
-		Token: func(lease string) int64 { return tokenOf(&g.key(coord.LeaseKey(lease)).state) },
+		Scan:  func(access *coord.RangeAccess) iter.Seq[*coord.Entry] { return b.ranges.scan(access, o) },
+		Token: func(lease string) int64 { return tokenOf(&b.key(coord.LeaseKey(lease)).state) },
 	})
 }
 
@@ -336,9 +336,9 @@ func sizeOf(changes map[string]coord.Mutation) (size int) {
 
 // add makes an outcome a part of the decision. Later members see its changes with the provisional version.
 func (d *decision) add(o outcome, version coord.ChangeID) {
-	// The group fetches a value once, but the tenant is charged for each member that uses the value.
+	// The batch fetches a value once, but the tenant is charged for each member that uses the value.
 	for name := range o.member.keys {
-		if k := d.g.key(name); k != nil {
+		if k := d.b.key(name); k != nil {
 			if k.use.read {
 				o.sharedBytes += len(d.get(k).Value)
 			}
@@ -348,7 +348,7 @@ func (d *decision) add(o outcome, version coord.ChangeID) {
 
 	for name, change := range o.changes {
 		d.changes[name] = change
-		d.g.key(name).use.provisional = version
+		d.b.key(name).use.provisional = version
 	}
 	d.outcomes = append(d.outcomes, o)
 	d.size += sizeOf(o.changes)
@@ -359,7 +359,7 @@ func (d *decision) add(o outcome, version coord.ChangeID) {
 func (d *decision) addsData() bool {
 	growth := 0
 	for name, change := range d.changes {
-		before := &d.g.key(name).state
+		before := &d.b.key(name).state
 		if !coord.IsInternalKey(name) && change.Adds(before) {
 			return true
 		}

@@ -53,14 +53,14 @@ func (k *key) forget() {
 
 // initialWindow returns how many keys a collect begins with. The window is small if a scan or an earlier collect has
 // shown a large value, because many such locks at once overflow the queue of a storage node, in every retry too.
-func (g *group) initialWindow() int {
-	for _, k := range g.keys {
+func (b *batch) initialWindow() int {
+	for _, k := range b.keys {
 		if !k.collected && len(k.state.Value) > largeValue {
 			return minWindow
 		}
 	}
 	isLarge := func(e *coord.Entry) bool { return e.Size > largeValue }
-	for _, s := range g.ranges {
+	for _, s := range b.ranges {
 		if s.access.Deletes && s.span != nil && slices.ContainsFunc(s.span.Entries, isLarge) {
 			return minWindow
 		}
@@ -70,8 +70,8 @@ func (g *group) initialWindow() int {
 
 // checkLimits ends a run that lacks only keys which it deletes in its ranges, if locking these keys would be in vain.
 // The scans have shown the keys and their sizes, so the run after the locks would exceed the same limit.
-func (g *group) checkLimits(o *outcome) {
-	if len(g.ranges) == 0 || len(o.missing) == 0 || len(o.shortRanges) > 0 {
+func (b *batch) checkLimits(o *outcome) {
+	if len(b.ranges) == 0 || len(o.missing) == 0 || len(o.shortRanges) > 0 {
 		return
 	}
 	for name := range o.missing {
@@ -83,7 +83,7 @@ func (g *group) checkLimits(o *outcome) {
 	switch {
 	case errors.Is(o.err, coord.ErrTransactionLimit):
 		// The run itself has exceeded a limit.
-	case g.bytesWith(o.member, o.missing) > coord.MaxCollectedBytes:
+	case b.bytesWith(o.member, o.missing) > coord.MaxCollectedBytes:
 		o.err = fmt.Errorf("%w; set a limit, and advance start past last_key", errLargeValues)
 	default:
 		return
@@ -96,9 +96,9 @@ func (g *group) checkLimits(o *outcome) {
 }
 
 // bytesWith returns the total size of a member's values, once it has also collected some keys of its ranges.
-func (g *group) bytesWith(tx *member, found keySet) (total int) {
+func (b *batch) bytesWith(tx *member, found keySet) (total int) {
 	sizes := map[string]int{} // Ranges may overlap each other and the member's keys, but a key counts once.
-	for _, s := range g.ranges {
+	for _, s := range b.ranges {
 		if s.span == nil {
 			continue
 		}
@@ -109,7 +109,7 @@ func (g *group) bytesWith(tx *member, found keySet) (total int) {
 		}
 	}
 	for name := range tx.keys {
-		if k := g.key(name); k != nil {
+		if k := b.key(name); k != nil {
 			sizes[name] = len(k.state.Value)
 		}
 	}

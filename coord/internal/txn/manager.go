@@ -80,7 +80,7 @@ type Manager struct {
 	pools   pools
 	pollers pollers
 	readers sync.Pool    // readers holds *reader values.
-	workers workers.Pool // workers run the groups and their cleanup.
+	workers workers.Pool // workers run the batches and their cleanup.
 
 	life context.Context // life is the context of background work, such as unlocking keys, and ends with Run.
 	stop context.CancelFunc

@@ -15,9 +15,9 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// member is one client's transaction. The member waits in a queue, and then runs in a group.
+// member is one client's transaction. The member waits in a queue, and then runs in a batch.
 //
-// The client's goroutine only waits, and may leave at any time. The goroutine of the member's group does the work.
+// The client's goroutine only waits, and may leave at any time. The goroutine of the member's batch does the work.
 type member struct {
 	coord.TransactionRequest
 
@@ -32,23 +32,23 @@ type member struct {
 	obstacle       coord.CommitPath // obstacle is why the request needs locks, or coord.PathOneRound.
 	lane           lane
 
-	// These fields belong to the queue or the group that has the member.
+	// These fields belong to the queue or the batch that has the member.
 	keys       keySet // keys has the keys to read, and tells which of them to lock.
 	inRanges   keySet // inRanges has the keys that the member has only because a run has found them in a range.
 	undeclared int    // undeclared counts towards coord.MaxUndeclaredKeys.
 	size       int    // size is the total size of the values that were collected for the member.
-	groupLimit int    // groupLimit is the largest number of members that the member's next group may have.
+	batchLimit int    // batchLimit is the largest number of members that the member's next batch may have.
 	slow       bool   // slow is set if the last run of the function took longer than maxDecideTime.
-	postponed  bool   // postponed is set once a group has gone on without the member.
+	postponed  bool   // postponed is set once a batch has gone on without the member.
 
 	// mutex guards the fields below, and is held while a function of the request runs. It is a channel, because
 	// virtual time (testing/synctest) stands still while a goroutine waits for a sync.Mutex.
 	mutex      chan struct{}
 	delayed    bool             // delayed is set once other requests have delayed the member.
 	committing bool             // committing is set while a commit with the member's changes may take effect.
-	admitted   bool             // admitted is set once a group has had the member.
+	admitted   bool             // admitted is set once a batch has had the member.
 	path       coord.CommitPath // path is the way that an admitted member has taken last.
-	onEnd      func()           // onEnd tells the member's group that the member has ended, and may be nil.
+	onEnd      func()           // onEnd tells the member's batch that the member has ended, and may be nil.
 	done       chan struct{}    // done is closed when the member has ended, with result and err.
 	result     coord.TransactionResult
 	err        error
@@ -115,11 +115,11 @@ func (tx *member) declareReceipt() error {
 	return nil
 }
 
-// setGroupLimit limits the size of the member's next group.
-func (tx *member) setGroupLimit(limit int) {
-	tx.groupLimit = limit
+// setBatchLimit limits the size of the member's next batch.
+func (tx *member) setBatchLimit(limit int) {
+	tx.batchLimit = limit
 	if len(tx.Ranges) > 0 {
-		tx.groupLimit = 1 // A scan would not show the changes of other members.
+		tx.batchLimit = 1 // A scan would not show the changes of other members.
 	}
 }
 
@@ -239,7 +239,7 @@ func (tx *member) abandonError(ctx context.Context) error {
 	}
 
 	switch {
-	case tx.committing: // The group's commit goes on without the client.
+	case tx.committing: // The batch's commit goes on without the client.
 		return fmt.Errorf("%w: %w", errCommitInDoubt, err)
 	case tx.delayed && expired:
 		return errDelayed
@@ -291,7 +291,7 @@ func (tx *member) do(work func() error) (alive bool) {
 	return !tx.ended()
 }
 
-// fail ends the member with an error of its group, unless the member has ended.
+// fail ends the member with an error of its batch, unless the member has ended.
 func (tx *member) fail(err error) { tx.do(func() error { return tx.timedOut(err) }) }
 
 // succeed ends the member with a result, unless the member has ended.

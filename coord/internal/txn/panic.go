@@ -8,26 +8,26 @@ import (
 )
 
 // runOrFail is run, except that a panic fails all members, and ends the attempt.
-func (g *group) runOrFail() (unfinished []*member) {
-	initial := slices.Clone(g.members)
+func (b *batch) runOrFail() (unfinished []*member) {
+	initial := slices.Clone(b.members)
 	defer panics.Handle(func(fault error) {
-		for _, tx := range slices.Concat(initial, g.members, g.unfinished) {
+		for _, tx := range slices.Concat(initial, b.members, b.unfinished) {
 			tx.fail(fault)
 		}
 
-		r := g.attempt.record
+		r := b.attempt.record
 		opened := r != nil && r.lock != nil && r.lock.ID == r.id
 		if opened {
 			// A commit may have been sent, so only an abort can tell how the keys must be unlocked.
-			g.releaseInDoubt()
+			b.releaseInDoubt()
 		} else {
-			g.release(nil)
+			b.release(nil)
 		}
 	})
-	return g.run()
+	return b.run()
 }
 
-// background runs a group, or the cleanup of a transaction, on another goroutine. Drain waits for the work. If the
+// background runs a batch, or the cleanup of a transaction, on another goroutine. Drain waits for the work. If the
 // cleanup panics, the next request that meets a remaining lock removes it, as after a crash.
 func (m *Manager) background(work func()) {
 	m.active.Add(1)

@@ -13,14 +13,14 @@ import (
 
 // takeReachableRecord takes a transaction record, and passes over those whose replicas are known to be down.
 // Records do not follow partitions, because the first transaction in each partition would then have to open one.
-func (g *group) takeReachableRecord() (*record, error) {
-	m := g.m
+func (b *batch) takeReachableRecord() (*record, error) {
+	m := b.m
 	for tries := 1; ; tries++ {
-		r, err := m.takeRecord(g.ctx, g.tenant)
-		if err != nil || tries == maxRecords || m.store.Reachable(g.tenant, r.key) {
+		r, err := m.takeRecord(b.ctx, b.tenant)
+		if err != nil || tries == maxRecords || m.store.Reachable(b.tenant, r.key) {
 			return r, err
 		}
-		if !m.store.Reachable(g.tenant, g.anyName()) {
+		if !m.store.Reachable(b.tenant, b.anyName()) {
 			return r, nil // Another record would not help, and an outage must not put the whole pool out of use.
 		}
 		r.failure = coord.ErrNoQuorum
@@ -78,13 +78,13 @@ func recordName(owner string, number int, home cluster.Home) string {
 	return plain
 }
 
-// anyName returns a key of the group, or else a name in the partition of a range, if the range has one.
-func (g *group) anyName() string {
+// anyName returns a key of the batch, or else a name in the partition of a range, if the range has one.
+func (b *batch) anyName() string {
 	switch {
-	case len(g.keys) > 0:
-		return g.keys[0].name
-	case len(g.ranges) > 0:
-		return g.ranges[0].access.CommonPrefix()
+	case len(b.keys) > 0:
+		return b.keys[0].name
+	case len(b.ranges) > 0:
+		return b.ranges[0].access.CommonPrefix()
 	}
 	return ""
 }

@@ -17,7 +17,7 @@ const (
 	// maxRecords limits a coordinator's transaction records for one tenant. Further transactions wait.
 	maxRecords = 256
 	// maxSpares is the size from which a pool grows only on demand.
-	maxSpares = 3 * targetGroups
+	maxSpares = 3 * targetBatches
 	// quarantineTime is how long a transaction record is not reused after an operation on it has failed.
 	quarantineTime = time.Minute
 	// poolLifetime is how long a tenant's unused pool of transaction records is kept.

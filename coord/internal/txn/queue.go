@@ -14,41 +14,41 @@ import (
 )
 
 const (
-	// maxMembers and maxGroupKeys limit a group. The first member may have any number of keys.
+	// maxMembers and maxBatchKeys limit a batch. The first member may have any number of keys.
 	maxMembers   = 256
-	maxGroupKeys = coord.MaxTransactionKeys
+	maxBatchKeys = coord.MaxTransactionKeys
 	// maxQueued limits the transactions of one tenant that wait in a coordinator.
 	maxQueued = 4096
-	// While targetGroups groups of a tenant run in a lane, even its transactions on other keys wait, so that many share
-	// the cost of one record or one round. They wait for at most gatherTrips round trips, because the running groups
+	// While targetBatches batches of a tenant run in a lane, even transactions on other keys wait, so that many share
+	// the cost of one record or one round. They wait for at most gatherTrips round trips, because the running batches
 	// may be stuck.
-	targetGroups = 4
-	gatherTrips  = 4
+	targetBatches = 4
+	gatherTrips   = 4
 	// contestTime is how long an idle queue remembers its contested keys.
 	contestTime = time.Second
 )
 
 // queue orders the transactions of one tenant on one coordinator, so that they do not fight for their keys on the
-// storage nodes. No two groups of a queue conflict, and no member overtakes an earlier member that it conflicts with.
+// storage nodes. No two batches of a queue conflict, and no member overtakes an earlier member that it conflicts with.
 // Both rules hold up to maxFootprintRanges, and only progress depends on them. Members wait only while
-// a group is running.
+// a batch is running.
 type queue struct {
 	m        *Manager
 	tenant   string
 	keyspace string
-	// ctx never ends, and keeps the steps of the groups in the keyspace. The guards of the members have agreed to that
+	// ctx never ends, and keeps the steps of the batches in the keyspace. The guards of the members have agreed to that
 	// keyspace, but not to a later tenant with the same id.
 	ctx   context.Context
-	users int // users counts the members and groups of the queue. queues.mu guards users.
+	users int // users counts the members and batches of the queue. queues.mu guards users.
 
 	mu      sync.Mutex
-	running map[lane][]*group // running has the groups for whose keys other members wait.
+	running map[lane][]*batch // running has the batches for whose keys other members wait.
 	waiting []*member
 	wanted  footprint   // wanted is the footprint of the waiting members.
-	timer   *time.Timer // timer starts a group beyond targetGroups, and is nil unless a member waits only for that.
-	// took is how long the last group needed for a commit, without waiting for others.
+	timer   *time.Timer // timer starts a batch beyond targetBatches, and is nil unless a member waits only for that.
+	// took is how long the last batch needed for a commit, without waiting for others.
 	took time.Duration
-	// contested has the keys for which a group last had to wait. Other coordinators probably still want them.
+	// contested has the keys for which a batch last had to wait. Other coordinators probably still want them.
 	contested keySet
 	// shared has the keys whose readers take locks for now (see noteShared).
 	shared map[string]bool
@@ -70,7 +70,7 @@ func (qs *queues) enter(m *Manager, keyspace string) *queue {
 		q = &queue{
 			m: m, tenant: coord.TenantOfKeyspace(keyspace), keyspace: keyspace,
 			ctx:     guard.With(context.Background(), guard.Keyspace(keyspace)),
-			running: map[lane][]*group{},
+			running: map[lane][]*batch{},
 			shared:  map[string]bool{},
 		}
 		qs.byKeyspace[keyspace] = q
@@ -88,14 +88,14 @@ func (qs *queues) leave(q *queue) {
 	}
 }
 
-// rivals yields the running groups that may share a key with a member. Keys in different lanes of rounds have different
-// replicas, and so differ. The caller holds q.mu.
-func (q *queue) rivals(tx *member) iter.Seq[*group] {
-	return func(yield func(*group) bool) {
-		stops := func(g *group) bool { return !yield(g) }
+// rivals yields the running batches that may share a key with a member. Keys in different lanes of rounds have
+// different replicas, and so differ. The caller holds q.mu.
+func (q *queue) rivals(tx *member) iter.Seq[*batch] {
+	return func(yield func(*batch) bool) {
+		stops := func(b *batch) bool { return !yield(b) }
 		if !tx.lane.oneRound {
-			for _, groups := range q.running {
-				if slices.ContainsFunc(groups, stops) {
+			for _, batches := range q.running {
+				if slices.ContainsFunc(batches, stops) {
 					return
 				}
 			}
@@ -109,41 +109,41 @@ func (q *queue) rivals(tx *member) iter.Seq[*group] {
 	}
 }
 
-// conflictsWithRunning reports whether a member conflicts with a running group other than except.
+// conflictsWithRunning reports whether a member conflicts with a running batch other than except.
 // The caller holds q.mu.
-func (q *queue) conflictsWithRunning(tx *member, except *group) bool {
-	for g := range q.rivals(tx) {
-		if g != except && g.footprint.conflicts(tx) {
+func (q *queue) conflictsWithRunning(tx *member, except *batch) bool {
+	for b := range q.rivals(tx) {
+		if b != except && b.footprint.conflicts(tx) {
 			return true
 		}
 	}
 	return false
 }
 
-// isBusy reports whether targetGroups groups without ranges run in a lane. Only such groups can share a commit.
+// isBusy reports whether targetBatches batches without ranges run in a lane. Only such batches can share a commit.
 // The caller holds q.mu.
 func (q *queue) isBusy(l lane) bool {
-	groups := 0
-	for _, g := range q.running[l] {
-		if len(g.ranges) == 0 {
-			groups++
+	batches := 0
+	for _, b := range q.running[l] {
+		if len(b.ranges) == 0 {
+			batches++
 		}
 	}
-	return groups >= targetGroups
+	return batches >= targetBatches
 }
 
-// list makes other members wait for the keys of a group. The caller holds q.mu.
-func (q *queue) list(g *group, keys *footprint) {
-	g.footprint = keys
-	q.running[g.lane] = append(q.running[g.lane], g)
+// list makes other members wait for the keys of a batch. The caller holds q.mu.
+func (q *queue) list(b *batch, keys *footprint) {
+	b.footprint = keys
+	q.running[b.lane] = append(q.running[b.lane], b)
 }
 
 // unlist undoes list, if that was called. The caller holds q.mu.
-func (q *queue) unlist(g *group) {
-	g.footprint = nil
-	q.running[g.lane] = slices.DeleteFunc(q.running[g.lane], func(other *group) bool { return other == g })
-	if len(q.running[g.lane]) == 0 {
-		delete(q.running, g.lane)
+func (q *queue) unlist(b *batch) {
+	b.footprint = nil
+	q.running[b.lane] = slices.DeleteFunc(q.running[b.lane], func(other *batch) bool { return other == b })
+	if len(q.running[b.lane]) == 0 {
+		delete(q.running, b.lane)
 	}
 }
 
@@ -151,8 +151,8 @@ func (q *queue) unlist(g *group) {
 func (q *queue) reportConflicts(tx *member) {
 	for name, write := range tx.keys {
 		blocked := q.wanted.keys.blocks(name, write)
-		for g := range q.rivals(tx) {
-			blocked = blocked || g.footprint.keys.blocks(name, write)
+		for b := range q.rivals(tx) {
+			blocked = blocked || b.footprint.keys.blocks(name, write)
 		}
 		if blocked {
 			q.m.options.Conflict(q.tenant, name, false)
@@ -172,9 +172,9 @@ func (q *queue) add(tx *member) error {
 	case conflicts:
 		q.reportConflicts(tx) // The tracker of hot keys then leads the keys' clients to one coordinator.
 	case !tx.MayWrite():
-		q.start([]*member{tx}, tx.lane, nil) // A reader needs no record, and so gains nothing from a group.
+		q.start([]*member{tx}, tx.lane, nil) // A reader needs no record, and so gains nothing from a batch.
 		return nil
-	case !q.worthGrouping(tx):
+	case !q.worthBatching(tx):
 		// The writer starts alone. Its footprint makes later members wait for its keys.
 		keys := new(footprint)
 		keys.include(tx)
@@ -187,13 +187,13 @@ func (q *queue) add(tx *member) error {
 		return fmt.Errorf("%w: %d transactions of the tenant are waiting", coord.ErrOverloaded, len(q.waiting))
 	}
 	if conflicts {
-		groupsAhead := len(q.waiting)/maxMembers + 1
-		if time.Until(tx.Deadline) < time.Duration(groupsAhead)*q.took {
+		batchesAhead := len(q.waiting)/maxMembers + 1
+		if time.Until(tx.Deadline) < time.Duration(batchesAhead)*q.took {
 			return fmt.Errorf("%w: the transaction would have to wait for others beyond its deadline",
 				coord.ErrContention)
 		}
 	} else {
-		q.startSoon() // The running groups may be stuck, and the member needs none of their keys.
+		q.startSoon() // The running batches may be stuck, and the member needs none of their keys.
 	}
 
 	// A delayed member gives up shortly before its deadline. A wait only to share a commit is no such delay.
@@ -204,79 +204,79 @@ func (q *queue) add(tx *member) error {
 	return nil
 }
 
-// worthGrouping reports whether a member that could start now should wait, in order to share a commit with others.
+// worthBatching reports whether a member that could start now should wait, in order to share a commit with others.
 // The caller holds q.mu.
-func (q *queue) worthGrouping(tx *member) bool {
+func (q *queue) worthBatching(tx *member) bool {
 	if !q.isBusy(tx.lane) {
 		return false
 	}
 	if len(tx.Ranges) > 0 {
 		return false // The member will run alone anyway.
 	}
-	// The time must suffice for a running group, and then for the member's own.
+	// The time must suffice for a running batch, and then for the member's own.
 	return time.Until(tx.Deadline) >= 2*q.took+tx.margin
 }
 
-// start runs a group. Other members wait for the keys, which may be nil. The caller holds q.mu.
+// start runs a batch. Other members wait for the keys, which may be nil. The caller holds q.mu.
 func (q *queue) start(members []*member, l lane, keys *footprint) {
-	g := newGroup(q.m.queues.enter(q.m, q.keyspace), members)
-	g.lane = l
+	b := newBatch(q.m.queues.enter(q.m, q.keyspace), members)
+	b.lane = l
 	if keys != nil {
-		g.expectsContention = slices.ContainsFunc(members, q.contested.conflicts)
-		if g.expectsContention {
-			// One group takes all contested keys, so that all their users share this coordinator's turn.
+		b.expectsContention = slices.ContainsFunc(members, q.contested.conflicts)
+		if b.expectsContention {
+			// One batch takes all contested keys, so that all their users share this coordinator's turn.
 			for name, written := range q.contested {
 				keys.keys.put(name, written)
 			}
 		}
-		q.list(g, keys)
+		q.list(b, keys)
 	}
 
 	q.m.background(func() {
 		defer q.m.queues.leave(q)
-		unfinished := g.runOrFail()
-		q.finish(g, unfinished)
+		unfinished := b.runOrFail()
+		q.finish(b, unfinished)
 	})
 }
 
-// detach runs members as a group for which no other member waits.
+// detach runs members as a batch for which no other member waits.
 func (q *queue) detach(members []*member) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.start(members, lane{}, nil)
 }
 
-// extend assigns the keys that a member has discovered to the member's group, unless another group conflicts with them.
-func (q *queue) extend(g *group, tx *member) bool {
+// extend assigns the keys that a member has discovered to the member's batch, unless another batch conflicts with them.
+func (q *queue) extend(b *batch, tx *member) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.conflictsWithRunning(tx, g) {
+	if q.conflictsWithRunning(tx, b) {
 		return false
 	}
-	if g.footprint == nil {
-		q.list(g, new(footprint))
+	if b.footprint == nil {
+		q.list(b, new(footprint))
 	}
-	g.footprint.include(tx)
+	b.footprint.include(tx)
 	return true
 }
 
-// finish removes a group, puts its unfinished members at the front of the queue, and starts further groups.
-func (q *queue) finish(g *group, unfinished []*member) {
+// finish removes a batch, puts its unfinished members at the front of the queue, and starts further batches.
+func (q *queue) finish(b *batch, unfinished []*member) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if g.footprint == nil && len(unfinished) == 0 {
-		return // Nobody has waited for this group.
+	if b.footprint == nil && len(unfinished) == 0 {
+		return // Nobody has waited for this batch.
 	}
-	q.unlist(g)
+	q.unlist(b)
 
-	// A group that has expected contention, but met none, clears the contested keys.
-	if g.expectsContention || len(g.contested) > 0 {
-		q.contest(g.contested)
+	// A batch that has expected contention, but met none, clears the contested keys.
+	if b.expectsContention || len(b.contested) > 0 {
+		q.contest(b.contested)
 	}
-	// The duration of scans says little about the next group.
-	if g.took.commit > 0 && len(g.ranges) == 0 {
-		q.took = g.took.collect + g.took.check + g.took.commit
+	// The duration of scans says little about the next batch.
+	if b.took.commit > 0 && len(b.ranges) == 0 {
+		q.took = b.took.collect + b.took.check + b.took.commit
 	}
 
 	q.waiting = append(unfinished, q.waiting...)
@@ -284,7 +284,7 @@ func (q *queue) finish(g *group, unfinished []*member) {
 	q.schedule(false)
 }
 
-// contest replaces the contested keys. The queue outlasts its members for a moment, because all clients of a group
+// contest replaces the contested keys. The queue outlasts its members for a moment, because all clients of a batch
 // get their responses at once, and then send their next transactions. The caller holds q.mu.
 func (q *queue) contest(keys keySet) {
 	q.contested = keys
@@ -294,15 +294,15 @@ func (q *queue) contest(keys keySet) {
 	}
 }
 
-// schedule starts groups of waiting members in the lanes that are not busy. With oneMore, it also starts one group in
+// schedule starts batches of waiting members in the lanes that are not busy. With oneMore, it also starts one batch in
 // each busy lane. The caller holds q.mu.
 func (q *queue) schedule(oneMore bool) {
-	var served []lane // served has the lanes in which this call has started a group.
+	var served []lane // served has the lanes in which this call has started a batch.
 	lastWasFull := false
 	for len(q.waiting) > 0 {
 		heldBack := false
-		next := nextGroup{keys: new(footprint), mayStart: func(l lane) bool {
-			// Waiting only serves to make groups larger, so it is of no use while they are full.
+		next := nextBatch{keys: new(footprint), mayStart: func(l lane) bool {
+			// Waiting only serves to make batches larger, so it is of no use while they are full.
 			may := lastWasFull || !q.isBusy(l) || (oneMore && !slices.Contains(served, l))
 			heldBack = heldBack || !may
 			return may
@@ -310,7 +310,7 @@ func (q *queue) schedule(oneMore bool) {
 
 		members := q.take(nil, next.keys, maxMembers, next.admit)
 		if len(members) == 0 {
-			// Any other member that still waits needs a running group to finish, which schedules again.
+			// Any other member that still waits needs a running batch to finish, which schedules again.
 			if heldBack {
 				q.startSoon()
 			}
@@ -324,18 +324,18 @@ func (q *queue) schedule(oneMore bool) {
 	}
 }
 
-// nextGroup chooses the members of a new group by their lanes.
-type nextGroup struct {
+// nextBatch chooses the members of a new batch by their lanes.
+type nextBatch struct {
 	keys     *footprint
 	mayStart func(lane) bool
 
-	begun bool // begun is set once the group has a member.
+	begun bool // begun is set once the batch has a member.
 	lane  lane
-	full  bool // full is set if a member has not fitted into the group's round.
+	full  bool // full is set if a member has not fitted into the batch's round.
 }
 
-// admit reports whether a member, which nothing else keeps waiting, joins the group.
-func (n *nextGroup) admit(tx *member) bool {
+// admit reports whether a member, which nothing else keeps waiting, joins the batch.
+func (n *nextBatch) admit(tx *member) bool {
 	switch {
 	case !n.begun:
 		n.begun = n.mayStart(tx.lane)
@@ -346,14 +346,14 @@ func (n *nextGroup) admit(tx *member) bool {
 		n.full = n.full || !fits
 		return fits
 	case n.keys.conflicts(tx):
-		// The users of a hot key gain more from one large group with locks than from taking turns.
+		// The users of a hot key gain more from one large batch with locks than from taking turns.
 		n.lane = lane{}
 		return true
 	}
-	return false // A group with keys on different replicas would need locks.
+	return false // A batch with keys on different replicas would need locks.
 }
 
-// startSoon makes sure that each lane starts one more group after gatherTrips round trips. The caller holds q.mu.
+// startSoon makes sure that each lane starts one more batch after gatherTrips round trips. The caller holds q.mu.
 func (q *queue) startSoon() {
 	if q.timer != nil {
 		return
@@ -366,20 +366,20 @@ func (q *queue) startSoon() {
 	})
 }
 
-// take removes up to room waiting members that fit and that conflict with no group but g, which may be nil.
+// take removes up to room waiting members that fit and that conflict with no batch but b, which may be nil.
 // The members' keys are added to keys. The caller holds q.mu.
-func (q *queue) take(g *group, keys *footprint, room int, fits func(*member) bool) (taken []*member) {
+func (q *queue) take(b *batch, keys *footprint, room int, fits func(*member) bool) (taken []*member) {
 	mayTake := func(tx *member) bool {
-		// The limits on members and keys spare a group's first member, which could otherwise never run.
-		full := room <= 0 || (len(taken) > 0 && len(taken) >= min(room, tx.groupLimit))
-		tooManyKeys := len(keys.keys) > 0 && len(keys.keys)+len(tx.keys) > maxGroupKeys
+		// The limits on members and keys spare a batch's first member, which could otherwise never run.
+		full := room <= 0 || (len(taken) > 0 && len(taken) >= min(room, tx.batchLimit))
+		tooManyKeys := len(keys.keys) > 0 && len(keys.keys)+len(tx.keys) > maxBatchKeys
 		if full || tooManyKeys {
 			return false
 		}
 
 		// Passing an earlier member that waits for the same keys could starve that member.
 		overtakes := q.wanted.conflicts(tx)
-		return !overtakes && !q.conflictsWithRunning(tx, g) && fits(tx)
+		return !overtakes && !q.conflictsWithRunning(tx, b) && fits(tx)
 	}
 
 	// q.wanted is rebuilt in the order of the queue, so each member is compared only with those that stay ahead of it.
@@ -396,7 +396,7 @@ func (q *queue) take(g *group, keys *footprint, room int, fits func(*member) boo
 		}
 
 		taken = append(taken, tx)
-		room = min(room, tx.groupLimit)
+		room = min(room, tx.batchLimit)
 		keys.include(tx)
 		return true
 	})
@@ -405,17 +405,17 @@ func (q *queue) take(g *group, keys *footprint, room int, fits func(*member) boo
 	return taken
 }
 
-// join assigns to a running group up to room waiting members that conflict with the group and fit, and returns them.
-func (q *queue) join(g *group, room int, fits func(*member) bool) []*member {
+// join assigns to a running batch up to room waiting members that conflict with the batch and fit, and returns them.
+func (q *queue) join(b *batch, room int, fits func(*member) bool) []*member {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	keys := g.footprint
+	keys := b.footprint
 	if keys == nil || room <= 0 || len(q.waiting) == 0 {
 		return nil
 	}
-	return q.take(g, keys, room, func(tx *member) bool {
-		needsSmallGroup := tx.groupLimit != maxMembers
-		return !needsSmallGroup && keys.conflicts(tx) && fits(tx)
+	return q.take(b, keys, room, func(tx *member) bool {
+		needsSmallBatch := tx.batchLimit != maxMembers
+		return !needsSmallBatch && keys.conflicts(tx) && fits(tx)
 	})
 }

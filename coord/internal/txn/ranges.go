@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// scannedRange is a range of a group's only member.
+// scannedRange is a range of a batch's only member.
 type scannedRange struct {
 	access    *coord.RangeAccess
 	limit     int             // limit is the number of live keys to scan, and at least access.Limit.
@@ -28,7 +28,7 @@ type scannedRange struct {
 	tooLarge error
 }
 
-// ranges are the ranges of a group.
+// ranges are the ranges of a batch.
 type ranges []*scannedRange
 
 func rangesOf(tx *member) (all ranges) {
@@ -48,46 +48,46 @@ func (all ranges) confirmed() bool {
 	return !slices.ContainsFunc(all, func(s *scannedRange) bool { return !s.confirmed && s.tooLarge == nil })
 }
 
-// scanDuring scans all ranges while onKeys works on the group's keys. Each scan is compared with the previous one, so
+// scanDuring scans all ranges while onKeys works on the batch's keys. Each scan is compared with the previous one, so
 // a scan that finds a range changed before the commit also supplies the range's content for the next try.
-func (g *group) scanDuring(options protocol.ReadOptions, onKeys func() error) error {
-	// A member that has ended, for example at its deadline, is removed from the group, which may leave it empty.
-	if len(g.ranges) == 0 || len(g.members) == 0 {
+func (b *batch) scanDuring(options protocol.ReadOptions, onKeys func() error) error {
+	// A member that has ended, for example at its deadline, is removed from the batch, which may leave it empty.
+	if len(b.ranges) == 0 || len(b.members) == 0 {
 		return onKeys()
 	}
 	if options.At.IsZero() {
-		options.At = g.m.options.Wall() // All scans judge expiry at the same moment.
+		options.At = b.m.options.Wall() // All scans judge expiry at the same moment.
 	}
 
-	// A group with ranges has a single member, without which the scans are of no use.
-	tx := g.members[0]
-	ctx, cancel := tx.whileAlive(g.ctx)
+	// A batch with ranges has a single member, without which the scans are of no use.
+	tx := b.members[0]
+	ctx, cancel := tx.whileAlive(b.ctx)
 	defer cancel()
 
 	size := spanSize{member: tx}
 	scans, ctx := errgroup.WithContext(ctx)
-	for _, s := range g.ranges {
+	for _, s := range b.ranges {
 		if s.tooLarge != nil {
 			continue // A function that reads this range fails, so no result depends on its keys.
 		}
 		req := rangescan.Request{
-			Tenant: g.tenant, RangeAccess: *s.access, ReadOptions: options, Previous: s.span, Grown: size.grow,
+			Tenant: b.tenant, RangeAccess: *s.access, ReadOptions: options, Previous: s.span, Grown: size.grow,
 		}
 		req.Limit = s.limit
-		scans.Go(panics.Guard(func() error { return s.take(g.m.options.Scan(ctx, req)) }))
+		scans.Go(panics.Guard(func() error { return s.take(b.m.options.Scan(ctx, req)) }))
 	}
 
 	keysErr := onKeys()
-	scanErr := scans.Wait() // The scans write to g.ranges, so they must end even if onKeys has failed.
-	g.m.count(&g.m.stats.ScannedNames, size.names)
+	scanErr := scans.Wait() // The scans write to b.ranges, so they must end even if onKeys has failed.
+	b.m.count(&b.m.stats.ScannedNames, size.names)
 	if scanErr != nil {
 		return scanErr // A failed scan cancels the others, so the ranges are incomplete.
 	}
 
-	// The scans are valid even if onKeys has failed. Another transaction's lock in a range makes the group wait.
-	for _, s := range g.ranges {
-		g.observeRangeLocks(s)
-		g.foundExpiry = g.foundExpiry || s.expired
+	// The scans are valid even if onKeys has failed. Another transaction's lock in a range makes the batch wait.
+	for _, s := range b.ranges {
+		b.observeRangeLocks(s)
+		b.foundExpiry = b.foundExpiry || s.expired
 	}
 	return keysErr
 }
@@ -121,15 +121,15 @@ func (s *scannedRange) take(span *rangescan.Span, err error) error {
 
 // observeRangeLocks records the locks of other transactions in a span. A lock on an absent key counts too, or two
 // transactions could both find the range empty, and both add a key.
-func (g *group) observeRangeLocks(s *scannedRange) {
+func (b *batch) observeRangeLocks(s *scannedRange) {
 	if s.span == nil {
 		return
 	}
 	for _, e := range s.span.Entries {
-		if e.Lock != nil && !g.owns(e.Lock) {
+		if e.Lock != nil && !b.owns(e.Lock) {
 			s.confirmed = false
 			s.blocker = older(s.blocker, e.Lock.Since)
-			g.m.Follow(g.tenant, e.Key, e.Lock.ID)
+			b.m.Follow(b.tenant, e.Key, e.Lock.ID)
 		}
 	}
 }

@@ -134,15 +134,15 @@ const settleWindow = 64
 // Settle replaces each locked or undecided version by the version that a quorum read finds after waiting for any lock.
 // The new version may have a later lock. Values may be omitted if headOnly is set.
 func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error {
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(settleWindow)
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.SetLimit(settleWindow)
 	for i := range keys {
 		k := &keys[i]
 		if k.Version.Lock == nil && !k.Undecided {
 			continue
 		}
 
-		group.Go(func() (fault error) {
+		tasks.Go(func() (fault error) {
 			defer panics.Catch(&fault)
 			found := &protocol.Transfer{Awaited: true}
 			req := coord.ReadRequest{Tenant: tenant, Key: k.Key, Level: coord.Quorum}
@@ -154,7 +154,7 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 			return nil
 		})
 	}
-	return group.Wait()
+	return tasks.Wait()
 }
 
 // inspectTimeout is how long LockOf waits for a replica that does not respond.

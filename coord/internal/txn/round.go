@@ -13,27 +13,27 @@ import (
 )
 
 const (
-	// maxRefusals is how many rounds of a group the replicas may refuse before it takes locks. With only one,
+	// maxRefusals is how many rounds of a batch the replicas may refuse before it takes locks. With only one,
 	// transactions that follow each other would meet the locks of the one before for ever.
 	maxRefusals = 2
-	// refusalTrips is for how many round trips a group pauses after a refusal, so that the keys can be unlocked.
+	// refusalTrips is for how many round trips a batch pauses after a refusal, so that the keys can be unlocked.
 	refusalTrips = 2
-	// maxRounds limits all rounds of a group, including those in which a function has discovered further keys.
+	// maxRounds limits all rounds of a batch, including those in which a function has discovered further keys.
 	maxRounds = 4
 	// sharedTrips is for how many round trips the readers of a shared key take locks, before they try rounds again.
 	sharedTrips = 250
 	// lockingTrips is about how many round trips a transaction with locks needs while other coordinators want its keys.
 	lockingTrips = 32
-	// maxTurns is how many refusals a group that queuesForRounds may have, besides those of maxRefusals and maxRounds.
+	// maxTurns is how many refusals a batch that queuesForRounds may have, besides those of maxRefusals and maxRounds.
 	maxTurns = 16
 )
 
-// rounds is the state of a group's tries to commit in one multi-key round of Paxos, without locks and record.
+// rounds is the state of a batch's tries to commit in one multi-key round of Paxos, without locks and record.
 type rounds struct {
-	obstacle coord.CommitPath // obstacle is why the group takes locks, or coord.PathOneRound while it need not.
+	obstacle coord.CommitPath // obstacle is why the batch takes locks, or coord.PathOneRound while it need not.
 	begun    int
 	refused  int
-	turns    int   // turns counts the refused rounds after which the group has waited for its turn.
+	turns    int   // turns counts the refused rounds after which the batch has waited for its turn.
 	above    int64 // above is the timestamp that the next ballot must exceed.
 }
 
@@ -69,60 +69,60 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant) {
 	}
 }
 
-// roundObstacle returns why a group that may write must take locks, or else coord.PathOneRound.
-func (g *group) roundObstacle() coord.CommitPath {
-	if g.rounds.obstacle != coord.PathOneRound {
-		return g.rounds.obstacle // A group that has begun with locks keeps to them.
+// roundObstacle returns why a batch that may write must take locks, or else coord.PathOneRound.
+func (b *batch) roundObstacle() coord.CommitPath {
+	if b.rounds.obstacle != coord.PathOneRound {
+		return b.rounds.obstacle // A batch that has begun with locks keeps to them.
 	}
-	for _, tx := range g.members {
+	for _, tx := range b.members {
 		if tx.obstacle != coord.PathOneRound {
 			return tx.obstacle
 		}
 	}
 
 	switch {
-	case len(g.keys) > coord.MaxRoundKeys:
+	case len(b.keys) > coord.MaxRoundKeys:
 		return coord.PathManyKeys
-	case g.claims.keys && !g.queuesForRounds():
+	case b.claims.keys && !b.queuesForRounds():
 		return coord.PathContention
-	case g.rounds.begun-g.rounds.turns == maxRounds:
+	case b.rounds.begun-b.rounds.turns == maxRounds:
 		return coord.PathContention
 	}
 	return coord.PathOneRound
 }
 
-// queuesForRounds reports whether the group claims contested keys in order to have a round, instead of taking locks.
-// It does so if the disks are slow. Locks need four times as many commits, so that a few groups ahead of this one would
-// use up the write timeout.
-func (g *group) queuesForRounds() bool {
-	trips := g.m.store.Trips(g.tenant, g.anyName())
-	slowDisks := trips.Durable > max(trips.Read, g.m.options.WriteTimeout/lockingTrips)
-	return slowDisks && g.rounds.turns < maxTurns
+// queuesForRounds reports whether the batch claims contested keys in order to have a round, instead of taking locks.
+// It does so if the disks are slow. Locks need four times as many commits, so that a few batches ahead of this one
+// would use up the write timeout.
+func (b *batch) queuesForRounds() bool {
+	trips := b.m.store.Trips(b.tenant, b.anyName())
+	slowDisks := trips.Durable > max(trips.Read, b.m.options.WriteTimeout/lockingTrips)
+	return slowDisks && b.rounds.turns < maxTurns
 }
 
 // runRound runs the members' functions, and commits their changes, in one multi-key round. Members that remain in the
-// group afterwards go on with its next step, which is another round or the first lock.
-func (g *group) runRound() error {
-	g.rounds.begun++
-	names := make([]string, len(g.keys))
-	for i, k := range g.keys {
+// batch afterwards go on with its next step, which is another round or the first lock.
+func (b *batch) runRound() error {
+	b.rounds.begun++
+	names := make([]string, len(b.keys))
+	for i, k := range b.keys {
 		names[i] = k.name
 	}
 
-	options := protocol.RoundOptions{Above: g.rounds.above}
-	if g.claims.keys {
-		options.Priority = g.priority()
+	options := protocol.RoundOptions{Above: b.rounds.above}
+	if b.claims.keys {
+		options.Priority = b.priority()
 	}
 
 	var d *decision
 	var totals commitTotals
 	phase := "prepare"
 	began := time.Now()
-	result, err := g.m.store.RunRound(g.queue.ctx, g.tenant, names, options,
+	result, err := b.m.store.RunRound(b.queue.ctx, b.tenant, names, options,
 		func(found []coord.State, now time.Time) (map[string]coord.Mutation, bool) {
-			g.took.check = time.Since(began)
-			g.tracePhase(phase, began, nil)
-			d = g.decideInRound(found, now)
+			b.took.check = time.Since(began)
+			b.tracePhase(phase, began, nil)
+			d = b.decideInRound(found, now)
 			phase = "accept"
 			began = time.Now()
 			if d == nil {
@@ -134,20 +134,20 @@ func (g *group) runRound() error {
 
 	switch {
 	case err != nil:
-		g.tracePhase(phase, began, err)
-		return g.handleRoundInDoubt(d, err)
+		b.tracePhase(phase, began, err)
+		return b.handleRoundInDoubt(d, err)
 	case result.Committed:
-		g.took.commit = time.Since(began)
-		g.tracePhase(phase, began, nil)
-		g.completeRound(d, totals, result.Change)
+		b.took.commit = time.Since(began)
+		b.tracePhase(phase, began, nil)
+		b.completeRound(d, totals, result.Change)
 	case d != nil && len(d.changes) == 0:
-		g.leaveClaimsToEnd()
-		g.respond(d) // The promises alone have shown that the values existed together.
+		b.leaveClaimsToEnd()
+		b.respond(d) // The promises alone have shown that the values existed together.
 	case result.Obstacle != coord.PathOneRound:
-		g.tracePhase(phase, began, obstacleError(result.Obstacle))
-		return g.handleObstacle(d, &result)
+		b.tracePhase(phase, began, obstacleError(result.Obstacle))
+		return b.handleObstacle(d, &result)
 	default:
-		g.leaveClaimsToEnd() // No function has had an outcome, perhaps because the members were too late.
+		b.leaveClaimsToEnd() // No function has had an outcome, perhaps because the members were too late.
 	}
 	return nil
 }
@@ -160,98 +160,98 @@ func (e obstacleError) Error() string {
 }
 
 // decideInRound is decide for the states that have come with the promises of a round.
-func (g *group) decideInRound(found []coord.State, now time.Time) *decision {
-	g.m.count(&g.m.stats.Attempts, 1)
+func (b *batch) decideInRound(found []coord.State, now time.Time) *decision {
+	b.m.count(&b.m.stats.Attempts, 1)
 	bytes := 0
-	for i, k := range g.keys {
+	for i, k := range b.keys {
 		// Nothing protects a key after the round, so any later step must collect it again.
 		k.forget()
 		k.measure(&found[i])
 		bytes += len(found[i].Value)
 	}
-	g.m.store.Charge(g.tenant, bytes)
-	return g.decide(now)
+	b.m.store.Charge(b.tenant, bytes)
+	return b.decide(now)
 }
 
 // completeRound ends the members whose changes a round has committed, with a version for all keys.
-func (g *group) completeRound(d *decision, totals commitTotals, version coord.ChangeID) {
-	g.m.countCommit(0, totals)
+func (b *batch) completeRound(d *decision, totals commitTotals, version coord.ChangeID) {
+	b.m.countCommit(0, totals)
 	bytes := 0
 	for _, change := range d.changes {
 		bytes += len(change.Value)
 	}
-	g.m.store.Charge(g.tenant, bytes-totals.prepaidBytes)
+	b.m.store.Charge(b.tenant, bytes-totals.prepaidBytes)
 
 	report := d.newChangeReport()
 	for name := range report {
-		if effectOn(&g.key(name).state, d.changes[name]).Kind != coord.MutationNone {
+		if effectOn(&b.key(name).state, d.changes[name]).Kind != coord.MutationNone {
 			report.note(name, version)
 		}
 	}
 	report.send()
-	g.respond(d)
+	b.respond(d)
 }
 
 // handleRoundInDoubt ends the members whose changes a recovery may still complete. d is nil if no function has run.
-func (g *group) handleRoundInDoubt(d *decision, err error) error {
-	g.rounds.obstacle = coord.PathUnavailable
+func (b *batch) handleRoundInDoubt(d *decision, err error) error {
+	b.rounds.obstacle = coord.PathUnavailable
 	if failure, ok := errors.AsType[*coord.WriteError](err); ok {
 		err = failure.Err
 	}
 	if d == nil {
 		return err
 	}
-	return g.handleFailedCommit(d, fmt.Errorf("%w: %w", errCommitInDoubt, err))
+	return b.handleFailedCommit(d, fmt.Errorf("%w: %w", errCommitInDoubt, err))
 }
 
-// handleObstacle decides how the group goes on after a round that has had no effect. d is nil if no function has run.
-func (g *group) handleObstacle(d *decision, result *protocol.MultiKeyResult) error {
+// handleObstacle decides how the batch goes on after a round that has had no effect. d is nil if no function has run.
+func (b *batch) handleObstacle(d *decision, result *protocol.MultiKeyResult) error {
 	if d != nil {
 		for _, o := range d.outcomes {
 			o.member.unmarkCommitting()
 		}
 	}
 
-	r := &g.rounds
+	r := &b.rounds
 	r.above = result.Above
-	busy := g.key(result.BusyKey)
+	busy := b.key(result.BusyKey)
 	shared := busy != nil && !busy.writable
-	if result.Obstacle == coord.PathContention && !shared && g.queuesForRounds() {
-		return g.phase("wait", func() error { return g.awaitTurn(busy) })
+	if result.Obstacle == coord.PathContention && !shared && b.queuesForRounds() {
+		return b.phase("wait", func() error { return b.awaitTurn(busy) })
 	}
 
 	r.refused++
 	if result.Obstacle != coord.PathContention || r.refused == maxRefusals {
 		r.obstacle = result.Obstacle
 		if shared {
-			g.queue.noteShared(busy.name, sharedTrips*g.pollInterval())
+			b.queue.noteShared(busy.name, sharedTrips*b.pollInterval())
 		}
 		return nil
 	}
 	if result.Busy {
-		backoff.Sleep(g.ctx, refusalTrips*g.trip())
+		backoff.Sleep(b.ctx, refusalTrips*b.trip())
 	}
 	return nil
 }
 
-// awaitTurn claims the keys after a round was refused for the key busy, which may be nil. The next steps of the group
+// awaitTurn claims the keys after a round was refused for the key busy, which may be nil. The next steps of the batch
 // wait for earlier claims, and then run another round.
-func (g *group) awaitTurn(busy *key) error {
-	g.rounds.turns++
-	g.claims.keys = true
-	g.markDelayed()
+func (b *batch) awaitTurn(busy *key) error {
+	b.rounds.turns++
+	b.claims.keys = true
+	b.markDelayed()
 	if busy != nil {
-		g.contested.put(busy.name, true)
+		b.contested.put(busy.name, true)
 	}
-	g.dropLateMembers()
-	if len(g.members) == 0 {
+	b.dropLateMembers()
+	if len(b.members) == 0 {
 		return nil
 	}
 
-	if err := g.pollKeys(); err != nil || g.blocker() != 0 {
+	if err := b.pollKeys(); err != nil || b.blocker() != 0 {
 		return err
 	}
-	backoff.Sleep(g.ctx, 2*g.pollInterval()) // The group is next, and the round before it is about to end.
+	backoff.Sleep(b.ctx, 2*b.pollInterval()) // The batch is next, and the round before it is about to end.
 	return nil
 }
 
@@ -292,11 +292,11 @@ func (q *queue) avoidShared(tx *member) {
 }
 
 // notePath records for the members' traces and the statistics that they take locks, and why.
-func (g *group) notePath() {
-	for _, tx := range g.members {
+func (b *batch) notePath() {
+	for _, tx := range b.members {
 		if tx.obstacle == coord.PathOneRound { // Any other member has had its reason from the start.
 			tx.do(func() error {
-				tx.path = g.rounds.obstacle
+				tx.path = b.rounds.obstacle
 				return nil
 			})
 		}

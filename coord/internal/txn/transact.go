@@ -31,7 +31,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 		mutex:              make(chan struct{}, 1),
 		done:               make(chan struct{}),
 	}
-	tx.setGroupLimit(maxMembers)
+	tx.setBatchLimit(maxMembers)
 
 	// The client may have a deadline both in the request and in the context.
 	ofContext, _ := ctx.Deadline()

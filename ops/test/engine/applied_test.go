@@ -42,7 +42,7 @@ func beforeOwnUnlock(w *world, meanwhile func()) chan coord.ChangeID {
 }
 
 var appliedScenarios = []scenario{
-	{"only the last writer of a group reports the version", nil, func(w *world) {
+	{"only the last writer of a batch reports the version", nil, func(w *world) {
 		first, ofFirst := reportingX()
 		last, ofLast := reportingX()
 		together(w, first, last)

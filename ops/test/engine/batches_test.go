@@ -62,7 +62,7 @@ func block(w *world) (release func()) {
 	return func() { close(released) }
 }
 
-// together runs transactions, which must all use x, in one group.
+// together runs transactions, which must all use x, in one batch.
 func together(w *world, reqs ...request) []reply {
 	release := block(w)
 	replies := w.a.submit(w.Context(), reqs...)
@@ -84,14 +84,14 @@ func (w *world) expectX(want string, replies ...reply) {
 	expect(w, "the values of x that were found", strings.Join(found, " "), want)
 }
 
-// besideZ runs a transaction on x and z in a group with a transfer, which must succeed within a timeout.
+// besideZ runs a transaction on x and z in a batch with a transfer, which must succeed within a timeout.
 func besideZ(w *world, timeout time.Duration) error {
 	replies := together(w, cluster.Transfer("x", "z", 0), within(timeout, transfer()))
 	w.expectX("10", replies[1])
 	return replies[0].err
 }
 
-// behind runs many copies of a transaction in a group that another transaction leads,
+// behind runs many copies of a transaction in a batch that another transaction leads,
 // and returns the number of attempts.
 func behind(w *world, leader, req request) uint64 {
 	for _, r := range together(w, append([]request{leader}, slices.Repeat([]request{req}, 128)...)...) {
@@ -102,13 +102,13 @@ func behind(w *world, leader, req request) uint64 {
 
 var errRefused = errors.New("refused")
 
-var groupScenarios = []scenario{
+var batchScenarios = []scenario{
 	{"each member has its own result and receipt", finds(mutant.ReceiptMissing), func(w *world) {
 		reqs := []request{
 			keyed(transfer(), "1"), snapshot("x"), transfer(), keyed(transfer(), "2"), keyed(transfer(), "3"),
 		}
 		w.expectX("10 9 9 8 7", together(w, reqs...)...)
-		expect(w, "commits and groups", fmt.Sprint(w.a.stats().Commits, w.a.stats().Grouped), "1 1")
+		expect(w, "commits and batches", fmt.Sprint(w.a.stats().Commits, w.a.stats().Grouped), "1 1")
 		w.expectX("10 8 7", w.b.submit(w.Context(), reqs[0], reqs[3], reqs[4])()...)
 		w.expectValues(values{"x": "6", "y": "14"})
 	}},
@@ -190,7 +190,7 @@ var groupScenarios = []scenario{
 		w.expectFull("the member that adds", replies[0].err)
 		w.expectX("10", replies[1])
 	}},
-	{"a group learns that its commit has taken effect", nil, func(w *world) {
+	{"a batch learns that its commit has taken effect", nil, func(w *world) {
 		w.expectX("10 9", together(w, transfer(), afterCheck(transfer(), func() { loseCommitResponses(w) }))...)
 		w.expectValues(values{"x": "8", "y": "12"})
 	}},
@@ -217,7 +217,7 @@ var groupScenarios = []scenario{
 		time.Sleep(moment)
 		w.Must(besideZ(w, 500*time.Millisecond))
 	}},
-	{"a member whose slow function gets the group aborted fails no other member", nil, func(w *world) {
+	{"a member whose slow function gets the batch aborted fails no other member", nil, func(w *world) {
 		slow := cluster.Transaction(nil, []string{"x"}, func(values) values {
 			time.Sleep(1200 * time.Millisecond)
 			return nil
@@ -258,7 +258,7 @@ var groupScenarios = []scenario{
 		revealing.Versions = revealing.Reads
 		expect(w, "attempts", behind(w, transfer(), revealing), 3)
 	}},
-	{"the groups behind a slow member grow again", nil, func(w *world) {
+	{"the batches behind a slow member grow again", nil, func(w *world) {
 		attempts := behind(w, afterCheck(transfer(), func() { time.Sleep(3 * moment) }), transfer())
 		expect(w, fmt.Sprintf("%d attempts are at most 10", attempts), attempts <= 10, true)
 	}},

@@ -56,7 +56,7 @@ func sum(numbers []int) (total int) {
 	return total
 }
 
-// Round trips decide here, which is the worst case for several coordinators. The groups take turns, and each has a
+// Round trips decide here, which is the worst case for several coordinators. The batches take turns, and each has a
 // third of the clients, so a third of the throughput is the most that is possible. On either path, coordinators that
 // compete take locks. So the measure is one coordinator with locks.
 func TestTxn_HotKeysWithSeveralCoordinators(t *testing.T) {

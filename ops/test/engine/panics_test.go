@@ -10,14 +10,14 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// panicInGroup panics once after buggy was set, when a group itself reads the clock, and not a member or an operation.
-func (t *tap) panicInGroup() {
+// panicInBatch panics once after buggy was set, when a batch itself reads the clock, and not a member or an operation.
+func (t *tap) panicInBatch() {
 	if !t.buggy.Load() {
 		return
 	}
 	stack := string(debug.Stack())
 	nested := strings.Contains(stack, "txn.(*member).do") || strings.Contains(stack, "internal/kv.")
-	if strings.Contains(stack, "txn.(*group).conclude") && !nested && t.buggy.Swap(false) {
+	if strings.Contains(stack, "txn.(*batch).conclude") && !nested && t.buggy.Swap(false) {
 		panic("a bug")
 	}
 }
@@ -34,7 +34,7 @@ var panicScenarios = []scenario{
 		w.Must(w.a.update(appending("x")))
 		w.expectValues(values{"x": "10+", "y": "10"})
 	}},
-	{"a group that panics fails its member, and leaves no lock", nil, func(w *world) {
+	{"a batch that panics fails its member, and leaves no lock", nil, func(w *world) {
 		w.a.buggy.Store(true)
 		fault := panics.Try(func() { w.a.mustTransact(transfer()) })
 		expect(w, "the caller gets the panic", fault != nil, true)

@@ -25,7 +25,7 @@ var queueScenarios = []scenario{
 	}},
 	{"a transaction that would wait beyond its deadline is rejected at once", nil, func(w *world) {
 		w.a.delay(anyCall, moment)
-		w.a.submit(w.Context(), transfer(), afterCheck(keyed(transfer(), "next group"), func() {
+		w.a.submit(w.Context(), transfer(), afterCheck(keyed(transfer(), "next batch"), func() {
 			_, err := w.a.transact(within(moment, transfer()))
 			w.expectFailure("the transfer", err, coord.ErrContention, coord.NotApplied)
 			expect(w, fmt.Sprintf("%q is a rejection", err), strings.Contains(fmt.Sprint(err), "would have to wait"),

@@ -279,7 +279,7 @@ var laneScenarios = []scenario{
 		expect(w, fmt.Sprint(stats.Commits, " commits are at most 30"), stats.Commits <= 30, true)
 		expect(w, "the rounds are small enough", slices.Max(rounds()) <= coord.MaxRoundKeys, true)
 	}},
-	{"transactions on different replicas share a group with locks if they conflict", nil, func(w *world) {
+	{"transactions on different replicas share a batch with locks if they conflict", nil, func(w *world) {
 		near, far := w.spread()
 		w.expectX("10 9 8", together(w,
 			cluster.Transfer("x", near, 1), cluster.Transfer("x", far, 1), cluster.Transfer("x", near, 1))...)

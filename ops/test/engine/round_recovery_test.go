@@ -213,7 +213,7 @@ var roundRecoveryScenarios = []scenario{
 		expect(w, "releases", releases.calls.Load(), 0)
 		w.expectValues(values{"x": "10", "y": "10"})
 	}},
-	{"a group in doubt fails only the members with changes", nil, func(w *world) {
+	{"a batch in doubt fails only the members with changes", nil, func(w *world) {
 		failing := afterCheck(transfer(), func() { w.a.reject(ofKind(coord.CallPrepareKeys, coord.CallAcceptKeys)) })
 		replies := together(w, snapshot("x"), failing, snapshot("x"))
 		w.expectFailure("the transfer", replies[1].err, coord.ErrNoQuorum, coord.InDoubt)

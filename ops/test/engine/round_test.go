@@ -238,7 +238,7 @@ var roundScenarios = slices.Concat(
 			w.expectFree()
 			w.expectCost(transfer(), ofCommit(2))
 		}},
-		{"a group that panics during a round releases the promises", nil, func(w *world) {
+		{"a batch that panics during a round releases the promises", nil, func(w *world) {
 			w.a.Engine().KV.ChargeTo(func(string, int) { panic("a bug") })
 			w.expectX("panic", w.a.submit(w.Context(), transfer())()...)
 			time.Sleep(moment)

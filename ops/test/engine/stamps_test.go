@@ -78,7 +78,7 @@ var stampScenarios = []scenario{
 		w.expectNoStampedKeys(w.Nodes()...)
 		w.firstAttempts()
 	}},
-	{withStamps + "a late transaction does not stop its group", nil, func(w *world) {
+	{withStamps + "a late transaction does not stop its batch", nil, func(w *world) {
 		var results []func() error
 		for i := range coord.Stamp(16) {
 			req := stampedTransfer(w.stamp() - i%2*100_000 - i)

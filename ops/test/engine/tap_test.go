@@ -19,7 +19,7 @@ type tap struct {
 	ignorant atomic.Bool                              // See tapped.Catalog.
 	short    atomic.Bool                              // short limits the pages of scans by name to one key.
 	catalogs sync.Map
-	buggy    atomic.Bool // See tap.panicInGroup.
+	buggy    atomic.Bool // See tap.panicInBatch.
 
 	scanTime      atomic.Int64 // scanTime is the time.Duration that each scan by name takes.
 	claimingScans atomic.Int64
@@ -51,7 +51,7 @@ func on(key string, kinds ...coord.CallKind) match {
 func (t *tap) install(o *engine.Options) {
 	wall := o.Wall
 	o.Wall = func() time.Time {
-		t.panicInGroup()
+		t.panicInBatch()
 		return wall()
 	}
 	connect := o.Connect

@@ -30,7 +30,7 @@ func finds(bugs ...mutant.Bug) []mutant.Bug { return bugs }
 // The scenarios are grouped by the part whose rules they test.
 var (
 	txnScenarios = slices.Concat(lockScenarios, checkScenarios, commitScenarios, joiningScenarios, recoveryScenarios,
-		contentionScenarios, groupScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios,
+		contentionScenarios, batchScenarios, queueScenarios, featureScenarios, limitScenarios, fullDiskScenarios,
 		appliedScenarios, claimScenarios, panicScenarios, tenantScenarios)
 	chainScenarios = slices.Concat(backupScenarios, pinScenarios)
 

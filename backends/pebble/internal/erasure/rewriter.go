@@ -20,8 +20,8 @@ import (
 const (
 	// maxStepBytes is about the most that one compaction reads.
 	maxStepBytes = 128 << 20
-	// groupBytes is about how much data the segments have that are rewritten together.
-	groupBytes = 256 << 20
+	// stretchBytes is about how much data the segments have that are rewritten together.
+	stretchBytes = 256 << 20
 	// maxAttempts limits how often Pebble is asked to replace the same files.
 	maxAttempts = 16
 )
@@ -40,17 +40,17 @@ type Rewriter struct {
 	Pace func(bytes uint64, step func() error) error
 }
 
-// Group returns the first of some ordered segments, and those that should be rewritten with it.
+// Stretch returns the first of some ordered segments, and those that should be rewritten with it.
 // On a small node, many segments share a table, which would otherwise be rewritten for each of them.
-func Group(segments []Segment, fileBytes uint64) []Segment {
-	width := Segment(min(tokenSegments*groupBytes/max(fileBytes, 1), tokenSegments))
+func Stretch(segments []Segment, fileBytes uint64) []Segment {
+	width := Segment(min(tokenSegments*stretchBytes/max(fileBytes, 1), tokenSegments))
 	count, _ := slices.BinarySearch(segments, min(segments[0]+width, Indexes))
 	return segments[:max(count, 1)]
 }
 
-// keysOf returns the Pebble keys of a result of Group.
-func keysOf(group []Segment) (ranges []pebble.KeyRange) {
-	first, last := group[0], group[len(group)-1]
+// keysOf returns the Pebble keys of a result of Stretch.
+func keysOf(stretch []Segment) (ranges []pebble.KeyRange) {
+	first, last := stretch[0], stretch[len(stretch)-1]
 	if first == Indexes {
 		return []pebble.KeyRange{
 			{Start: []byte{0}, End: []byte{layout.Record}},
@@ -115,10 +115,10 @@ func (r *Rewriter) flush(ctx context.Context) error {
 	}
 }
 
-// ReplaceTables replaces all tables that may hold keys of a result of Group. The new tables lack every value whose
+// ReplaceTables replaces all tables that may hold keys of a result of Stretch. The new tables lack every value whose
 // death was flushed before, unless a snapshot can read the value.
-func (r *Rewriter) ReplaceTables(ctx context.Context, group []Segment) error {
-	for _, keys := range keysOf(group) {
+func (r *Rewriter) ReplaceTables(ctx context.Context, stretch []Segment) error {
+	for _, keys := range keysOf(stretch) {
 		if err := r.rewriteInSteps(ctx, keys); err != nil {
 			return err
 		}

@@ -21,8 +21,8 @@ const (
 	entryBytes = 24
 	// minPending is how many entries may wait for a merge even in a small table. One commit can add thousands.
 	minPending = 8 << 10
-	// keyspaceGroups is the number of groups of keyspaces for which evictions are tracked separately.
-	keyspaceGroups = 1024
+	// keyspaceClasses is the number of classes of keyspaces for which evictions are tracked separately.
+	keyspaceClasses = 1024
 	// evictionSamples is about how many entries are sampled to find the age of the oldest ones.
 	evictionSamples = 256
 )
@@ -56,8 +56,8 @@ type table struct {
 	// sortedMu is held during a merge or a search, and is locked before pendingMu.
 	sortedMu sync.Mutex
 	sorted   []entry
-	// evicted has the time of each group's newest evicted entry. So a busy tenant forces no scan of an idle one.
-	evicted [keyspaceGroups]time.Duration
+	// evicted has the time of each class's newest evicted entry. So a busy tenant forces no scan of an idle one.
+	evicted [keyspaceClasses]time.Duration
 
 	pendingMu sync.Mutex
 	pending   []entry
@@ -134,8 +134,8 @@ func (t *table) evict() {
 			kept = append(kept, e)
 			continue
 		}
-		group := e.keyspace % keyspaceGroups
-		t.evicted[group] = max(t.evicted[group], e.at)
+		class := e.keyspace % keyspaceClasses
+		t.evicted[class] = max(t.evicted[class], e.at)
 	}
 	t.sorted = kept
 }
@@ -149,7 +149,7 @@ func (t *table) find(
 	defer t.sortedMu.Unlock()
 	t.pendingMu.Lock()
 	pending := t.pending // Only a merge changes these entries, so they can be read while others are appended.
-	forgotten = max(t.refused, t.evicted[keyspace%keyspaceGroups])
+	forgotten = max(t.refused, t.evicted[keyspace%keyspaceClasses])
 	t.pendingMu.Unlock()
 
 	first, _ := slices.BinarySearchFunc(t.sorted, entry{keyspace: keyspace, token: span.First}, compareKeys)

@@ -68,7 +68,7 @@ func (w *Writer) transactions(s coord.TransactionStats) {
 	recoveries.sample("", s.FailedRecoveries, `result="failed"`)
 
 	w.Gauge("coordinator_transactions_queued",
-		"Transactions that wait in this coordinator for their keys or for a group.", float64(s.Queued))
+		"Transactions that wait in this coordinator for their keys or for a batch.", float64(s.Queued))
 	w.Counter("coordinator_transaction_commits_total",
 		"Commits. Transactions that have waited for each other share one.", s.Commits)
 	w.Counter("coordinator_transaction_group_commits_total", "Commits that contain more than one transaction.",

@@ -60,7 +60,7 @@ func (r *round) bankThrough(ctx context.Context, c caller, s *server, rng *rand.
 	r.mu.Lock()
 	earlier := r.bank.highest[from]
 	r.mu.Unlock()
-	// The members of a group fail together, so only the first failure of a burst is judged.
+	// The members of a batch fail together, so only the first failure of a burst is judged.
 	var failed atomic.Bool
 	count := func(f failure) {
 		if f.err == nil || !failed.Swap(true) {
