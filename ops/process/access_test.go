@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/pairdb/coordinator/coord"
@@ -36,8 +37,6 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
 	"github.com/pairdb/coordinator/rpc/auth"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
@@ -579,15 +578,12 @@ func ptr[T any](v T) *T { return &v }
 func services(t *testing.T) map[string]protoreflect.MethodDescriptors {
 	t.Helper()
 	all := map[string]protoreflect.MethodDescriptors{}
-	for name, file := range map[string]protoreflect.FileDescriptor{
-		coordinatorpb.CoordinatorService_ServiceDesc.ServiceName: coordinatorpb.File_coordinatorpb_coordinator_proto,
-		legacypb.CoordinatorService_ServiceDesc.ServiceName:      legacypb.File_coordinatorpb_legacypb_legacy_proto,
-	} {
-		s := file.Services().ByName("CoordinatorService")
-		if s == nil || string(s.FullName()) != name {
-			t.Fatalf("no service %s in %s", name, file.Path())
+	for _, name := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
+		service, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+		if err != nil {
+			t.Fatalf("service %s: %v", name, err)
 		}
-		all[name] = s.Methods()
+		all[name] = service.(protoreflect.ServiceDescriptor).Methods()
 	}
 	return all
 }

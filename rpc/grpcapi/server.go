@@ -23,7 +23,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
@@ -161,7 +160,7 @@ func New(opts Options) (*Server, error) {
 	}
 	s.grpc = grpc.NewServer(append(settings, grpc.NumStreamWorkers(reusedGoroutines))...)
 	if err := errors.Join(s.register(coordinatorpb.CoordinatorService_ServiceDesc),
-		s.register(legacypb.CoordinatorService_ServiceDesc)); err != nil {
+		s.register(legacyService())); err != nil {
 		return nil, fmt.Errorf("gRPC server: %w", err)
 	}
 	grpc_health_v1.RegisterHealthServer(s.grpc, s.health)

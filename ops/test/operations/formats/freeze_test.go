@@ -37,7 +37,7 @@ func TestFreeze(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(recordingDir) })
 	out := t.TempDir()
 	must.Succeed(t, os.WriteFile(filepath.Join(out, descriptorsFile),
-		must.Value(proto.Marshal(compile(t, sources(t))))(t), 0o644))
+		must.Value(proto.Marshal(descriptors(t)))(t), 0o644))
 	for _, kind := range []string{withBadger, withCluster, withRedis} {
 		dir := filepath.Join(recordingDir, kind)
 		must.Succeed(t, os.Mkdir(dir, 0o700))

@@ -15,15 +15,17 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	_ "github.com/pairdb/coordinator/rpc/grpcapi" // registers the older name of the service
 )
 
 const descriptorsFile = "descriptors.binpb"
 
 func TestProtoFilesAreCompatible(t *testing.T) {
-	current := compile(t, sources(t))
+	current := descriptors(t)
 	eachRelease(t, func(t *testing.T, release string) {
 		var frozen descriptorpb.FileDescriptorSet
 		must.Succeed(t, proto.Unmarshal(must.Value(os.ReadFile(filepath.Join(release, descriptorsFile)))(t), &frozen))
@@ -36,7 +38,6 @@ func TestProtoFilesAreCompatible(t *testing.T) {
 func TestBreakingChangesAreFound(t *testing.T) {
 	const (
 		api     = "coordinatorpb/coordinator.proto"
-		legacy  = "coordinatorpb/legacypb/legacy.proto"
 		storage = "internal/storagepb/storage.proto"
 	)
 	before := compile(t, sources(t))
@@ -64,7 +65,7 @@ func TestBreakingChangesAreFound(t *testing.T) {
 		"other value":      {api, "KIND_INCREMENT = 4;", "KIND_INCREMENT = 99;", "Step.KIND_INCREMENT"},
 		"renamed method":   {api, "rpc ListKeys(", "rpc List(", "CoordinatorService.ListKeys"},
 		"no stream":        {api, "stream ScanKeysResponse", "ScanKeysResponse", "CoordinatorService.ScanKeys"},
-		"other package":    {legacy, "package proto;", "package other;", "proto.CoordinatorService"},
+		"other package":    {storage, "\npackage ", "\npackage other.", ".updated was removed"},
 		"other Go package": {api, `go_package = "`, `go_package = "other/`, api},
 		"storage protocol": {storage, "sfixed64 updated = 3;", "int64 updated = 3;", ".updated"},
 	} {
@@ -80,6 +81,14 @@ func TestBreakingChangesAreFound(t *testing.T) {
 			}
 		})
 	}
+}
+
+// descriptors returns the .proto files, and the file in which reflection shows the older name of the service.
+func descriptors(t *testing.T) *descriptorpb.FileDescriptorSet {
+	set := compile(t, sources(t))
+	legacy := must.Value(protoregistry.GlobalFiles.FindDescriptorByName("proto.CoordinatorService"))(t)
+	set.File = append(set.File, protodesc.ToFileDescriptorProto(legacy.ParentFile()))
+	return set
 }
 
 // sources returns the text of all .proto files by name.
