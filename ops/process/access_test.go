@@ -36,6 +36,7 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
@@ -473,27 +474,17 @@ func TestAccessMatrix(t *testing.T) {
 	}
 
 	e := new(countingEngine)
-	gate, err := entry.New(entry.Options{Engine: fakeengine.Parts(e), Auth: g.Tokens})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := grpcapi.New(grpcapi.Options{
-		Gate: gate, Admin: fakeengine.Admin(gate, fakeengine.Parts(e)), TLS: g.Clients,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	front := frontend.New(nil, entry.Options{Engine: fakeengine.Parts(e), Auth: g.Tokens})
+	front.Admin = fakeengine.Admin(front.Gate, front.Parts)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(lis) }()
+	s := front.ServeOn(lis, func(o *grpcapi.Options) { o.TLS = g.Clients })
 	t.Cleanup(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		_ = s.Stop(ctx)
-		<-served
 	})
 
 	authorities := x509.NewCertPool()

@@ -22,12 +22,11 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/acceptor"
 	"github.com/pairdb/coordinator/coord/engine"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/support/fakenode"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 // overloadFor is how long each phase lasts. The figures are those of a machine
@@ -186,16 +185,10 @@ func startLoadTest(t *testing.T) *loadTest {
 		_, err := coordinator.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 		fail(err)
 	}
-	gate, err := entry.New(entry.Options{Engine: wiring.Gate(coordinator)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := grpcapi.New(grpcapi.Options{Gate: gate})
-	fail(err)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	fail(err)
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(lis) }()
+	front := frontend.New(coordinator, entry.Options{})
+	s := front.ServeOn(lis)
 	conn, err := grpc.NewClient(lis.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	fail(err)
 	t.Cleanup(func() {
@@ -203,12 +196,11 @@ func startLoadTest(t *testing.T) *loadTest {
 		ended, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		_ = s.Stop(ended)
-		<-served
 		if err := coordinator.Close(ended); err != nil {
 			t.Error(err)
 		}
 	})
-	return &loadTest{gate, lis.Addr().String(), coordinatorpb.NewCoordinatorServiceClient(conn)}
+	return &loadTest{front.Gate, lis.Addr().String(), coordinatorpb.NewCoordinatorServiceClient(conn)}
 }
 
 // Ten times what can be served leaves most of what can be served, does not fill

@@ -3,44 +3,30 @@ package engine_test
 import (
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
-
 	"github.com/pairdb/coordinator/coord"
 	recipes "github.com/pairdb/coordinator/ops/docs/recipes/go"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/admin"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 const smallQuota = 4 << 10
 
 // connect returns a client with automatic idempotency keys, whose tenant has a small quota.
 func (q *quietCluster) connect() (db *client.Client, disconnect func()) {
-	parts := wiring.Gate(q.Engine())
-	gate, err := entry.New(entry.Options{Engine: parts, TenantLimits: coord.TenantLimits{StoredBytes: smallQuota}})
-	q.Must(err)
-	service := admin.New(gate, func() *admin.Engine { return wiring.Admin(q.Engine(), parts) })
-	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
-	q.Must(err)
-	listener := bufconn.Listen(64 << 10)
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(listener) }()
-	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
-	db, err = client.Dial("passthrough:///c1", client.Options{
+	limits := coord.TenantLimits{StoredBytes: smallQuota}
+	server := frontend.New(q.Engine(), entry.Options{TenantLimits: limits}).Serve()
+	db, err := client.Dial("passthrough:///c1", client.Options{
 		Tenant: cluster.Tenant, IdempotentWrites: true, Connections: 1,
-		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
+		DialOptions: server.DialOptions(),
 	})
 	q.Must(err)
-	return db, func() { q.Must(errors.Join(db.Close(), server.Stop(context.Background()), <-served)) }
+	return db, func() { q.Must(errors.Join(db.Close(), server.Stop(context.Background()))) }
 }
 
 // discover runs the recipe for service discovery until ctx ends. The one instance must appear, and never vanish.

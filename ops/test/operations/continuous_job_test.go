@@ -3,30 +3,24 @@ package operations_test
 import (
 	"context"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
-
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/cli"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/admin"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 // jobSite is a cluster whose coordinator serves gRPC.
 type jobSite struct {
 	*cluster.Cluster
-	place    string
-	listener *bufconn.Listener
+	place  string
+	server *frontend.Server
 }
 
 func atJobSite(t *testing.T, config cluster.Config, scenario func(*jobSite)) {
@@ -38,19 +32,9 @@ func atJobSiteWithTokens(t *testing.T, config cluster.Config, verifier func() *a
 	config.Options = func(o *engine.Options) { o.TombstoneGrace = time.Hour }
 	place := t.TempDir()
 	cluster.Run(t, config, func(c *cluster.Cluster) {
-
-		e := c.Engine()
-		parts := wiring.Gate(e)
-		gate, err := entry.New(entry.Options{Engine: parts, Auth: verifier()})
-		c.Must(err)
-		server, err := grpcapi.New(grpcapi.Options{
-			Gate: gate, Admin: admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) }),
-		})
-		c.Must(err)
-		s := &jobSite{Cluster: c, place: place, listener: bufconn.Listen(1 << 16)}
-		go server.Serve(s.listener)
+		server := frontend.New(c.Engine(), entry.Options{Auth: verifier()}).Serve()
 		defer server.Stop(context.Background())
-		scenario(s)
+		scenario(&jobSite{Cluster: c, place: place, server: server})
 	})
 }
 
@@ -65,10 +49,9 @@ func (l lines) Write(p []byte) (int, error) {
 // command runs a command, and returns its exit code and messages as an error unless it succeeds.
 func (s *jobSite) command(ctx context.Context, stdout lines, args ...string) error {
 	var said strings.Builder
-	dial := func(ctx context.Context, _ string) (net.Conn, error) { return s.listener.DialContext(ctx) }
 	code := cli.Run(ctx, args, cli.Env{
 		Stdin: strings.NewReader(""), Stdout: stdout, Stderr: &said,
-		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
+		DialOptions: s.server.DialOptions(),
 	})
 	if code != cli.ExitDone {
 		return fmt.Errorf("exit code %d: %s", code, &said)

@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"path"
 	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
@@ -22,12 +20,10 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/admin"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 // countedCalls records the methods that are called for single tenants.
@@ -64,22 +60,12 @@ func runChainSite(t *testing.T, config cluster.Config, script func(*chainSite)) 
 	config.Coordinators = 1
 	config.Latency = time.Millisecond
 	cluster.Run(t, config, func(c *cluster.Cluster) {
-		parts := wiring.Gate(c.Engine())
-		gate, err := entry.New(entry.Options{Engine: parts})
-		c.Must(err)
-		service := admin.New(gate, func() *admin.Engine { return wiring.Admin(c.Engine(), parts) })
-		server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
-		c.Must(err)
-		listener := bufconn.Listen(64 << 10)
-		served := make(chan error, 1)
-		go func() { served <- server.Serve(listener) }()
-
-		dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
+		server := frontend.New(c.Engine(), entry.Options{}).Serve()
 		endpoint := remote.Endpoint{Addr: "passthrough:///c1", Timeout: time.Minute}
-		endpoint.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
+		endpoint.DialOptions = server.DialOptions()
 		conn, err := endpoint.Dial()
 		c.Must(err)
-		defer func() { c.Must(errors.Join(conn.Close(), server.Stop(context.Background()), <-served)) }()
+		defer func() { c.Must(errors.Join(conn.Close(), server.Stop(context.Background()))) }()
 		script(&chainSite{Cluster: c, conn: conn, store: store})
 	})
 }

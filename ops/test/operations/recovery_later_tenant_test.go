@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/lease"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
@@ -17,9 +18,7 @@ import (
 // runWithoutTokens is runGuarded for requests without a token, which no revocation keeps from a later tenant.
 func runWithoutTokens(t *testing.T, test func(guarded)) {
 	runGuarded(t, func(g guarded) {
-		var err error
-		g.gate, err = entry.New(entry.Options{Engine: g.parts})
-		g.Must(err)
+		g.gate = frontend.New(g.co.Engine(), entry.Options{}).Gate
 		test(g)
 	})
 }
@@ -117,9 +116,7 @@ func TestGuard_TenantsWithOneIDShareNoLineForALease(t *testing.T) {
 			<-ctx.Done()
 			return ctx.Err()
 		}
-		var err error
-		g.gate, err = entry.New(entry.Options{Engine: &parts})
-		g.Must(err)
+		g.gate = frontend.New(g.co.Engine(), entry.Options{Engine: &parts}).Gate
 
 		g.Must(g.serve(entry.Token{}, acquiring(lease.Request{Holder: "former", TTLms: 18_000})))
 		var waiter sync.WaitGroup
@@ -130,7 +127,7 @@ func TestGuard_TenantsWithOneIDShareNoLineForALease(t *testing.T) {
 		time.Sleep(time.Second)
 
 		g.handOverVisibly()
-		err = g.serve(entry.Token{}, acquiring(lease.Request{Holder: "later", TTLms: 100, WaitMs: 100}))
+		err := g.serve(entry.Token{}, acquiring(lease.Request{Holder: "later", TTLms: 100, WaitMs: 100}))
 		if err != nil {
 			g.Errorf("the later tenant does not get its free lease: %v", err)
 		}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/auth"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -18,10 +18,7 @@ import (
 
 // administer returns the administrative API of the first coordinator, as in a process that needs tokens.
 func administer(c *cluster.Cluster) *admin.Service {
-	parts := wiring.Gate(c.Engine())
-	gate, err := entry.New(entry.Options{Engine: parts, Auth: new(auth.Verifier)})
-	c.Must(err)
-	return admin.New(gate, func() *admin.Engine { return wiring.Admin(c.Engine(), parts) })
+	return frontend.New(c.Engine(), entry.Options{Auth: new(auth.Verifier)}).Admin
 }
 
 func TestCatalog_RevocationOutlivesTheStore(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/guard"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/auth"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -53,10 +53,10 @@ func runGuarded(t *testing.T, test func(guarded)) {
 		w.Must(err)
 		verifier.Obey(g.co.Engine().Cluster.Revocations())
 
-		g.parts = wiring.Gate(g.co.Engine())
-		g.gate, err = entry.New(entry.Options{Engine: g.parts, Auth: verifier, WriteTimeout: writeTimeout})
-		w.Must(err)
-		g.admin = admin.New(g.gate, func() *admin.Engine { return wiring.Admin(g.co.Engine(), g.parts) })
+		front := frontend.New(g.co.Engine(), entry.Options{Auth: verifier, WriteTimeout: writeTimeout})
+		g.parts = front.Parts
+		g.gate = front.Gate
+		g.admin = front.Admin
 		time.Sleep(2500 * time.Millisecond) // The coordinator has polled the nodes, and is between two polls.
 		test(g)
 	})

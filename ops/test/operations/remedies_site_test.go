@@ -4,26 +4,21 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/cli"
 	"github.com/pairdb/coordinator/ops/internal/telemetry/health"
 	"github.com/pairdb/coordinator/ops/internal/verdict"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
@@ -38,9 +33,8 @@ type site struct {
 	blocks     []coord.StorageNode   // blocks are the nodes of the configuration.
 	input      string                // input is the standard input of commands.
 
-	health   *health.Health
-	listener *bufconn.Listener
-	stop     func()
+	health *health.Health
+	server *frontend.Server
 }
 
 func TestVerdict_RemediesHeal(t *testing.T) {
@@ -82,40 +76,32 @@ func newSite(t *testing.T, remedy verdict.Remedy) *site {
 	s.health.Opened()
 	s.health.RingLoaded()
 	s.serve()
-	t.Cleanup(func() { s.stop() })
+	t.Cleanup(s.stop)
 	return s
 }
 
 func (s *site) serve() {
 	e := s.co.Engine()
-	parts := wiring.Gate(e)
-	gate, err := entry.New(entry.Options{Engine: parts})
-	s.Must(err)
+	front := frontend.New(e, entry.Options{})
 	observer := verdict.Observer{Health: s.health, Failed: func() uint64 { return 0 }}
-	server, err := grpcapi.New(grpcapi.Options{
-		Gate: gate, Admin: admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) }),
-		Judge: func(nodes []coord.NodeState) (*coordinatorpb.Verdict, []*coordinatorpb.StoreStatus) {
-			observer.Quotas.Measure(s.Context(), e.Cluster.Catalog().KnownTenants(), e.Cluster, gate.Limiter())
-			observer.Outsiders.Probe(s.Context(), &e.Cluster.View().Topology, s.blocks, e.Cluster)
-			return verdict.Judge(observer.Facts(e, nodes)).Message(), nil
-		},
-	})
-	s.Must(err)
-	s.listener = bufconn.Listen(1 << 16)
-	go server.Serve(s.listener)
-	s.stop = func() { s.Must(server.Stop(context.Background())) }
+	judge := func(nodes []coord.NodeState) (*coordinatorpb.Verdict, []*coordinatorpb.StoreStatus) {
+		observer.Quotas.Measure(s.Context(), e.Cluster.Catalog().KnownTenants(), e.Cluster, front.Gate.Limiter())
+		observer.Outsiders.Probe(s.Context(), &e.Cluster.View().Topology, s.blocks, e.Cluster)
+		return verdict.Judge(observer.Facts(e, nodes)).Message(), nil
+	}
+	s.server = front.Serve(func(o *grpcapi.Options) { o.Judge = judge })
 }
+
+func (s *site) stop() { s.Must(s.server.Stop(context.Background())) }
 
 func (s *site) cli(args ...string) (stdout, stderr string, code int) {
 	var out, said strings.Builder
-	listener := s.listener
-	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
 	if !slices.Contains(args, "-tenant") {
 		args = append(args, "-tenant", cluster.Tenant)
 	}
 	code = cli.Run(s.Context(), args, cli.Env{
 		Stdin: strings.NewReader(s.input), Stdout: &out, Stderr: &said,
-		DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
+		DialOptions: s.server.DialOptions(),
 	})
 	return out.String(), said.String(), code
 }

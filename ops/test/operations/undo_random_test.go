@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,9 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
-
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/backup/backuptest"
@@ -24,14 +20,12 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/admin"
 	"github.com/pairdb/coordinator/rpc/entry/writelog"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 const badSubject = "deploy"
@@ -110,23 +104,15 @@ func (s *deploySite) serve(e *engine.Coordinator) {
 		return err
 	}, time.Now)
 
-	parts := wiring.Gate(e)
-	gate, err := entry.New(entry.Options{Engine: parts, Auth: verifier, Writes: log})
-	s.Must(err)
-	service := admin.New(gate, func() *admin.Engine { return wiring.Admin(e, parts) })
-	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
-	s.Must(err)
-	listener := bufconn.Listen(64 << 10)
-	go server.Serve(listener)
+	server := frontend.New(e, entry.Options{Auth: verifier, Writes: log}).Serve()
 	s.closers = append(s.closers, func() error {
 		return errors.Join(server.Stop(context.Background()), log.Close(context.Background()), file.Close())
 	})
 
-	dial := func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }
 	endpoint := func(tokenFile string) *remote.Endpoint {
 		return &remote.Endpoint{
 			Addr: "passthrough:///c", Timeout: time.Minute, TokenFile: tokenFile, Warnings: io.Discard,
-			DialOptions: []grpc.DialOption{grpc.WithContextDialer(dial)},
+			DialOptions: server.DialOptions(),
 		}
 	}
 	s.conn, err = endpoint(operator).Dial()

@@ -12,16 +12,15 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
 	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 // wide is a cluster in virtual time with two full groups and a group of one. Each machine has a node and a
@@ -37,8 +36,7 @@ type machine struct {
 	entry.Transactions
 	coordinator *cluster.Coordinator
 	node        *cluster.Node
-	listener    *bufconn.Listener
-	server      *grpcapi.Server
+	server      *frontend.Server
 	calls       atomic.Int64
 }
 
@@ -97,7 +95,7 @@ func withWide(t *testing.T, rule ring.PartitionRule, test func(*testing.T, *wide
 }
 
 func (w *wide) addMachine(node *cluster.Node) {
-	m := &machine{node: node, listener: bufconn.Listen(1 << 16)}
+	m := &machine{node: node}
 	m.coordinator = w.AddCoordinator(func(o *realengine.Options) {
 		connect := o.Connect
 		o.Connect = func(n coord.StorageNode) (coord.Replica, error) {
@@ -110,14 +108,9 @@ func (w *wide) addMachine(node *cluster.Node) {
 	})
 	w.machines = append(w.machines, m)
 
-	gate, service, err := newGate(m, entry.Options{})
-	w.Must(err)
-	m.server, err = grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
-	w.Must(err)
-	served := make(chan error, 1)
-	go func() { served <- m.server.Serve(m.listener) }()
+	m.server = newFrontend(m, entry.Options{}).Serve()
 	w.t.Cleanup(func() {
-		if err := errors.Join(m.server.Stop(context.Background()), <-served); err != nil {
+		if err := m.server.Stop(context.Background()); err != nil {
 			w.t.Error(err)
 		}
 	})
@@ -126,15 +119,15 @@ func (w *wide) addMachine(node *cluster.Node) {
 // client returns a client of all machines, which has learnt from one call of teach at each.
 func (w *wide) client(opts client.Options, teach func(*client.Client)) *client.Client {
 	var addresses []string
-	listeners := map[string]*bufconn.Listener{}
+	servers := map[string]*frontend.Server{}
 	for _, m := range w.machines {
 		addresses = append(addresses, "passthrough:///"+m.node.ID)
-		listeners[m.node.ID] = m.listener
+		servers[m.node.ID] = m.server
 	}
 	opts.Tenant = cluster.Tenant
 	opts.DialOptions = []grpc.DialOption{
 		grpc.WithContextDialer(func(ctx context.Context, name string) (net.Conn, error) {
-			return listeners[name].DialContext(ctx)
+			return servers[name].Dial(ctx)
 		}),
 	}
 	c := dial(w.t, strings.Join(addresses, ","), opts)

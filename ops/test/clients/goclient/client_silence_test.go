@@ -13,17 +13,16 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
 	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -31,7 +30,7 @@ import (
 type pair struct {
 	*cluster.Cluster
 	t         *testing.T
-	listeners map[string]*bufconn.Listener
+	servers   map[string]*frontend.Server
 	paused    atomic.Pointer[chan struct{}] // closed when c1 resumes; nil while it runs
 	refuses   atomic.Bool                   // c2 accepts no connections
 	writes    atomic.Int64                  // that c1 was asked for
@@ -148,7 +147,7 @@ func (e saturable) delay(step func()) {
 func withPair(t *testing.T, test func(*testing.T, *pair)) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		config := cluster.Config{Latency: 5 * time.Millisecond, Stamps: true}
-		p := &pair{Cluster: cluster.New(t, config), t: t, listeners: map[string]*bufconn.Listener{}}
+		p := &pair{Cluster: cluster.New(t, config), t: t, servers: map[string]*frontend.Server{}}
 		first := p.AddCoordinator(nil).Engine()
 		p.serve("c1", counted{first.Transactions, first, p})
 		p.serve("c2", plain{p.AddCoordinator(nil).Engine()})
@@ -160,16 +159,10 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 }
 
 func (p *pair) serve(name string, e served) {
-	gate, service, err := newGate(saturable{served: slowWrites{e}, pair: p, name: name}, entry.Options{})
-	p.Must(err)
-	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
-	p.Must(err)
-	lis := bufconn.Listen(1 << 20)
-	served := make(chan error, 1)
-	p.listeners[name] = lis
-	go func() { served <- server.Serve(lis) }()
+	server := newFrontend(saturable{served: slowWrites{e}, pair: p, name: name}, entry.Options{}).Serve()
+	p.servers[name] = server
 	p.t.Cleanup(func() {
-		if err := errors.Join(server.Stop(context.Background()), <-served); err != nil {
+		if err := server.Stop(context.Background()); err != nil {
 			p.t.Error(err)
 		}
 	})
@@ -182,7 +175,7 @@ func (p *pair) client(opts client.Options) *client.Client {
 			if name == "c2" && p.refuses.Load() {
 				return nil, errors.New("connection refused")
 			}
-			conn, err := p.listeners[name].DialContext(ctx)
+			conn, err := p.servers[name].Dial(ctx)
 			if err == nil && name == "c1" {
 				conn = &pausable{Conn: conn, pair: p, closed: make(chan struct{})}
 			}

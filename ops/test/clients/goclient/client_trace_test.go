@@ -32,11 +32,7 @@ func TestTraceContext(t *testing.T) {
 	streamed := &parents{seen: make(chan string, 1)}
 	alone := &headers{name: "traceparent"}
 	address, _ := serve(t, newEngine(t), "", func(o *grpcapi.Options) {
-		gate, _, err := newGate(newEngine(t), entry.Options{Tracing: streamed})
-		if err != nil {
-			t.Fatal(err)
-		}
-		o.Gate = gate
+		o.Gate = newFrontend(newEngine(t), entry.Options{Tracing: streamed}).Gate
 		o.Spans = alone
 	})
 	c := dial(t, address, client.Options{})

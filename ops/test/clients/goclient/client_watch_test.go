@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strconv"
 	"testing"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/pairdb/coordinator/coord"
 	realengine "github.com/pairdb/coordinator/coord/engine"
@@ -18,7 +16,6 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
 
 // watched is an engine whose watches a test controls.
@@ -35,19 +32,9 @@ func (e *watched) Watch(ctx context.Context, r coord.WatchRequest, send func(coo
 
 // inMemory returns a client of e without sockets, for synctest.
 func inMemory(t *testing.T, e served, options ...grpc.DialOption) *client.Client {
-	gate, service, err := newGate(e, entry.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	server, err := grpcapi.New(grpcapi.Options{Gate: gate, Admin: service})
-	if err != nil {
-		t.Fatal(err)
-	}
-	lis := bufconn.Listen(1 << 20)
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(lis) }()
-	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return lis.DialContext(ctx) }))
+	server := newFrontend(e, entry.Options{}).Serve()
+	options = append(options, server.DialOptions()...)
+	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	conn, err := grpc.NewClient("passthrough:///memory", options...)
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +44,7 @@ func inMemory(t *testing.T, e served, options ...grpc.DialOption) *client.Client
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := errors.Join(c.Close(), conn.Close(), server.Stop(context.Background()), <-served); err != nil {
+		if err := errors.Join(c.Close(), conn.Close(), server.Stop(context.Background())); err != nil {
 			t.Error(err)
 		}
 	})

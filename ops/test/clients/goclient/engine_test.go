@@ -11,9 +11,9 @@ import (
 	realengine "github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/entry"
-	"github.com/pairdb/coordinator/rpc/entry/admin"
 )
 
 // engine is a real engine that counts operations, and can make them fail or wait.
@@ -224,10 +224,8 @@ func (o oneTenant) Cached(ctx context.Context, _ string, minEpoch uint64) (*coor
 	return o.Tenants.Cached(ctx, o.id, minEpoch)
 }
 
-// newGate returns a gate and an administrative API on an engine.
-func newGate(e served, o entry.Options) (*entry.Gate, *admin.Service, error) {
+func newFrontend(e served, o entry.Options) *frontend.Frontend {
 	parts, inner := e.parts()
 	o.Engine = parts
-	gate, err := entry.New(o)
-	return gate, admin.New(gate, func() *admin.Engine { return wiring.Admin(inner, parts) }), err
+	return frontend.New(inner, o)
 }

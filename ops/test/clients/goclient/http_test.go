@@ -27,12 +27,9 @@ type httpServer struct {
 
 func serveHTTP(t *testing.T) *httpServer {
 	t.Helper()
-	gate, service, err := newGate(plain{coordinators[0]}, entry.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	front := newFrontend(plain{coordinators[0]}, entry.Options{})
 	alive := func(http.ResponseWriter, *http.Request) {}
-	server, err := httpapi.New(httpapi.Options{Gate: gate, Admin: service, Live: alive, Ready: alive})
+	server, err := httpapi.New(httpapi.Options{Gate: front.Gate, Admin: front.Admin, Live: alive, Ready: alive})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +41,7 @@ func serveHTTP(t *testing.T) *httpServer {
 	go func() { served <- server.Serve(l) }()
 	t.Cleanup(func() {
 		ctx := context.Background()
-		if err := errors.Join(gate.Traffic.Drain(ctx), server.Stop(ctx), <-served); err != nil {
+		if err := errors.Join(front.Gate.Traffic.Drain(ctx), server.Stop(ctx), <-served); err != nil {
 			t.Error(err)
 		}
 	})

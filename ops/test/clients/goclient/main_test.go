@@ -136,17 +136,8 @@ func serve(tb testing.TB, e served, address string, change func(*grpcapi.Options
 }
 
 func start(e served, address string, change func(*grpcapi.Options)) (at string, stop func() error, err error) {
-	gate, service, err := newGate(e, entry.Options{})
-	if err != nil {
-		return "", nil, err
-	}
-	opts := grpcapi.Options{Gate: gate, Admin: service}
-	if change != nil {
-		change(&opts)
-	}
-	server, err := grpcapi.New(opts)
-	if err != nil {
-		return "", nil, err
+	if change == nil {
+		change = func(*grpcapi.Options) {}
 	}
 	if address == "" {
 		address = "127.0.0.1:0"
@@ -155,13 +146,12 @@ func start(e served, address string, change func(*grpcapi.Options)) (at string, 
 	if err != nil {
 		return "", nil, err
 	}
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(lis) }()
+	server := newFrontend(e, entry.Options{}).ServeOn(lis, change)
 	return lis.Addr().String(), sync.OnceValue(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
 		_ = server.Stop(ctx) // cut off requests are what some tests are about
-		return <-served
+		return server.Wait()
 	}), nil
 }
 

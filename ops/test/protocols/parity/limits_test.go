@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -31,8 +31,7 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 					c := newCluster(t, cluster.Config{}, 1)
 					e := c.Engine()
 					ctx := t.Context()
-					gate, err := entry.New(entry.Options{Engine: wiring.Gate(e)})
-					must.Succeed(t, err)
+					gate := frontend.New(e, entry.Options{}).Gate
 					write := func() error {
 						time.Sleep(time.Second)
 						_, err := gate.Write(ctx, &entry.KeyRequest{
@@ -40,7 +39,7 @@ func TestRejectionsEndWhenTheLimitDoes(t *testing.T) {
 						})
 						return err
 					}
-					_, err = e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
+					_, err := e.Tenants.CreateTenant(ctx, coord.TenantSpec{ID: tenant, ReplicationFactor: 3})
 					must.Succeed(t, err)
 					_, err = e.Tenants.SetTenantLimits(ctx, tenant, limited.change)
 					must.Succeed(t, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/auth"
 	goclient "github.com/pairdb/coordinator/rpc/client"
@@ -170,8 +171,7 @@ func TestRedisConnectionEndsWithoutAReset(t *testing.T) {
 	})
 	must.Succeed(t, err)
 	verifier.UseClock(func() time.Time { return time.Now().Add(time.Duration(hours.Load()) * time.Hour) })
-	gate, err := entry.New(entry.Options{Auth: verifier, Starting: func() string { return "starting" }})
-	must.Succeed(t, err)
+	gate := frontend.New(nil, entry.Options{Auth: verifier, Starting: func() string { return "starting" }}).Gate
 	server, err := newRedisServer(gate, nil, 0)
 	must.Succeed(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

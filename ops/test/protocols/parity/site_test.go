@@ -18,8 +18,8 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/certs"
-	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/auth"
 	"github.com/pairdb/coordinator/rpc/entry"
@@ -202,18 +202,14 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 		}})
 		must.Succeed(t, err)
 	}
-	if e != nil {
-		set.Engine = wiring.Gate(e)
-	}
 	set.Auth = s.verifier
 	set.Starting = func() string { return "starting" }
-	s.gate, err = entry.New(set.Options)
-	must.Succeed(t, err)
-	service := admin.New(s.gate, func() *admin.Engine { return wiring.Admin(e, set.Engine) })
+	front := frontend.New(e, set.Options)
+	s.gate = front.Gate
 	var serving sync.WaitGroup
 	var servers []server
 	for _, p := range protocols {
-		server, err := p.server(s.gate, service, set.maxConnections)
+		server, err := p.server(s.gate, front.Admin, set.maxConnections)
 		must.Succeed(t, err)
 		if h, ok := server.(interface{ Handler() http.Handler }); ok {
 			s.api = h.Handler()
