@@ -3,6 +3,7 @@
 package pebble
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
@@ -10,16 +11,11 @@ import (
 
 // TestPlantedBugs must not be parallel, because a bug is planted in the whole process.
 func TestPlantedBugs(t *testing.T) {
-	bugs := map[string]mutant.Bug{"PromiseNotStored": mutant.PromiseNotStored, "TornAccept": mutant.TornAccept}
-	for name, bug := range bugs {
-		t.Run(name, func(t *testing.T) {
-			mutant.Planted = bug
-			defer func() { mutant.Planted = mutant.None }()
-			flaws := flawsAfterPowerLoss(t)
-			if len(flaws) == 0 {
-				t.Fatal("not found")
-			}
-			t.Logf("found with %s", flaws[0])
-		})
-	}
+	test := mutant.Test{Run: func(t *testing.T, _ uint64) error {
+		if flaws := flawsAfterPowerLoss(t); len(flaws) > 0 {
+			return errors.New(flaws[0])
+		}
+		return nil
+	}}
+	test.MustFind(t, mutant.Seeds(1), mutant.PromiseNotStored, mutant.TornAccept)
 }

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"iter"
 	"maps"
 	"os"
 	"strconv"
@@ -21,96 +22,92 @@ import (
 // run at a bug that random runs rarely meet.
 type plantedBug struct {
 	bug    mutant.Bug
-	what   string
 	direct string // a key of directions; "" for random runs
 }
 
 var plantedBugs = []plantedBug{
-	{mutant.WallClock, "a timestamp is the wall clock, whatever was seen", ""},
-	{mutant.ProcessClock, "a timestamp far ahead raises the process clock", ""},
-	{mutant.SharedTimestamp, "the HLC forgets what it has issued", ""},
-	{mutant.CounterIdentity, "a version's identity is its writer's counter", "restarts"},
-	{mutant.TombstoneAbsent, "a tombstone counts as absent when versions are compared", ""},
-	{mutant.BlindApply, "a replica stores without comparing", ""},
-	{mutant.ClocksAtOne, "a quorum write reads its clock from one replica", ""},
-	{mutant.LiveMajority, "a majority of the replicas that are up is enough", ""},
-	{mutant.HintAcks, "a hint counts as an acknowledgement", ""},
-	{mutant.RejectedHinted, "a write that was rejected leaves hints", ""},
-	{mutant.NewIdentity, "a version that was rejected is sent again with a new timestamp", ""},
-	{mutant.FailedNotApplied, "every failed write says that it is not applied", ""},
-	{mutant.GoneNotApplied, "a write whose client has gone says that it is not applied", ""},
-	{mutant.FirstResponse, "a read trusts its first response", ""},
-	{mutant.ReadAtOne, "a quorum read asks one replica", ""},
-	{mutant.RespondBeforeWriteBack, "a read responds before its write-back", ""},
-	{mutant.NoWriteBack, "a read writes nothing back", ""},
-	{mutant.HigherIsHolder, "a read counts a replica with a higher version as a holder", "minorities"},
-	{mutant.RepairRestamped, "a repair gives the version a new timestamp", ""},
-	{mutant.RepairAsWrite, "a repair may be rejected for its timestamp", "brokenClocks"},
-	{mutant.AssignAfterSend, "the version is assigned after the fan-out", ""},
-	{mutant.NoAssignment, "no version is assigned: a record is reserved, then done", ""},
-	{mutant.RetryAssignsAgain, "a retry issues a version of its own", ""},
-	{mutant.UnassignedSent, "a version whose reservation had ended is sent all the same", ""},
-	{mutant.NoFingerprint, "the fingerprint is ignored", ""},
-	{mutant.CurrentSetOnly, "in a joint epoch, a majority of the current replicas is enough", ""},
-	{mutant.PendingSetOnly, "in a joint epoch, a majority of the pending replicas is enough", ""},
-	{mutant.ReadCurrentSet, "in a joint epoch, a read trusts the current replicas", "changes"},
-	{mutant.WriteBackCurrentSet, "in a joint epoch, a write-back goes to the current replicas", "resizes"},
-	{mutant.MixedEpochs, "a phase adds up responses of two rings", ""},
-	{mutant.CopyFromOne, "a copy is made from one replica", "changes"},
-	{mutant.SurvivorsTooFew, "fewer survivors than a fence respond for a lost node", "losses"},
-	{mutant.ReplacementVotes, "a replacement votes before it is rebuilt", "losses"},
-	{mutant.LowWaterMarkIgnored, "a write ignores the low-water mark", "laggards"},
-	{mutant.AnyBallot, "a replica promises lower ballots than it has promised", "updates"},
-	{mutant.PlainPasses, "plain writes ignore promises", "updates"},
-	{mutant.AckBelowHeld, "a replica acknowledges a proposal below the version that it holds", "updates"},
-	{mutant.BallotBelowHeld, "a ballot may be below the version that a replica holds", "updates"},
-	{mutant.BallotBelowLowWaterMark, "a ballot may be below the low-water mark", "updatesWithCollection"},
-	{mutant.PromiseInMemory, "a replica forgets its promises when it restarts", "updatesWithRestarts"},
-	{mutant.RepairDecides, "a repair spreads versions that are not committed", "updates"},
-	{mutant.RejectsUncommitted, "a condition is rejected because of a version that is not committed", "updates"},
-	{mutant.RejectionKeepsProposal, "a rejection leaves an earlier proposal alive", "updatesWithExpiry"},
-	{mutant.ForgetsAttempts, "a lost proposal is not looked for", "updates"},
-	{mutant.WritesAgain, "a preempted write is not looked for", "updates"},
-	{mutant.Guesses, "an attempt that the history cannot show counts as lost", "updates"},
-	{mutant.LateComers, "a request that has its response takes effect", "updates"},
-	{mutant.OneName, "changes that were proposed together have one version", "batchedUpdates"},
-	{mutant.LoserStays, "a read leaves a version that has lost", "preemptedWrites"},
-	{mutant.SameToken, "two holders of a lease get the same fencing token", "expiringLeases"},
-	{mutant.LeaseByWall, "a lease ends by the coordinator's clock", "leases"},
-	{mutant.ExpiryUnsettledByRead, "a read reports an expiry while an update may be extending the value", "expiries"},
-	{
-		mutant.ExpiryUnsettledByUpdate, "an update reports an expiry while another may be extending the value",
-		"expiries",
-	},
-	{mutant.ExpiryDuringRound, "an update reports an expiry that came after its promises", "expiries"},
-	{mutant.LockRenames, "a lock gives its key another version", "locks"},
-	{mutant.EditsThrough, "a conditional operation ignores a lock", "locks"},
-	{mutant.OwnClock, "a coordinator does not correct its clock", ""},
-	{mutant.StaleFactor, "a tenant's replication factor is taken from an outdated cache", "changes"},
-	{mutant.ReadKeysFree, "an accept ends the promise for the keys that a transaction only reads", "rounds"},
-	{mutant.LowRoundBallot, "a replica promises a multi-key ballot that is too low", "rounds"},
-	{mutant.RoundPassesLock, "a transaction gets a promise for a locked key", "rounds"},
-	{mutant.PromiseNotKept, "a multi-key promise does not reach the disk", "roundsWithRestarts"},
-	{mutant.PromiseEndsWithRelease, "a multi-key promise makes no promise for each key", "olderWriteAroundRound"},
-	{mutant.RoundTrustsHighest, "a transaction builds on a version that only a minority holds", "rounds"},
-	{mutant.RoundTrustsExpired, "a transaction reports an expiry while an update may extend it", "expiryBesideUpdate"},
-	{mutant.AcceptsSome, "a replica accepts a round of which it stores only some versions", "rounds"},
-	{mutant.ReleasesAtAccept, "an accept ends its multi-key promise", "rounds"},
-	{mutant.AcceptsBare, "a replica accepts a round without a promise", "rounds"},
-	{mutant.ReleasesInDoubt, "a transaction releases its promises after a failed proposal", "rounds"},
-	{mutant.ReleasesAny, "a release ends the promise of another ballot", "rounds"},
-	{mutant.RunsAgainInDoubt, "a transaction takes a failed proposal for lost", "rounds"},
-	{mutant.WritesPassRound, "plain writes pass a multi-key promise", "rounds"},
-	{mutant.UpdatesPassRound, "conditional writes pass a multi-key promise", "rounds"},
-	{mutant.CopiesAlone, "a read writes back one version of an undecided round", "rounds"},
-	{mutant.ExpiryIgnoresRound, "a read reports an expiry beside a multi-key promise", "expiryBesideRound"},
-	{mutant.ReleaseHidesProposal, "a release ends the warning of a proposal that was missed", "releaseBeforeAccept"},
-	{mutant.NobodyRecovers, "a request that meets an overdue promise starts no recovery", "rounds"},
-	{mutant.RecoversOneKey, "a recovery takes over a promise without all of its keys", "rounds"},
-	{mutant.RecoveryTrustsMajority, "a recovery skips a key on which a majority agrees", "rounds"},
-	{mutant.RecoveryGivesUp, "a recovery that fails releases its promises", "rounds"},
-	{mutant.ProposesBelowWrite, "a rejected write goes on with a ballot below its version", "transactions"},
-	{mutant.BypassForgetsPromise, "a read that goes on without a silent replica forgets the promises of others", ""},
+	{mutant.WallClock, ""},
+	{mutant.ProcessClock, ""},
+	{mutant.SharedTimestamp, ""},
+	{mutant.CounterIdentity, "restarts"},
+	{mutant.TombstoneAbsent, ""},
+	{mutant.BlindApply, ""},
+	{mutant.ClocksAtOne, ""},
+	{mutant.LiveMajority, ""},
+	{mutant.HintAcks, ""},
+	{mutant.RejectedHinted, ""},
+	{mutant.NewIdentity, ""},
+	{mutant.FailedNotApplied, ""},
+	{mutant.GoneNotApplied, ""},
+	{mutant.FirstResponse, ""},
+	{mutant.ReadAtOne, ""},
+	{mutant.RespondBeforeWriteBack, ""},
+	{mutant.NoWriteBack, ""},
+	{mutant.HigherIsHolder, "minorities"},
+	{mutant.RepairRestamped, ""},
+	{mutant.RepairAsWrite, "brokenClocks"},
+	{mutant.AssignAfterSend, ""},
+	{mutant.NoAssignment, ""},
+	{mutant.RetryAssignsAgain, ""},
+	{mutant.UnassignedSent, ""},
+	{mutant.NoFingerprint, ""},
+	{mutant.CurrentSetOnly, ""},
+	{mutant.PendingSetOnly, ""},
+	{mutant.ReadCurrentSet, "changes"},
+	{mutant.WriteBackCurrentSet, "resizes"},
+	{mutant.MixedEpochs, ""},
+	{mutant.CopyFromOne, "changes"},
+	{mutant.SurvivorsTooFew, "losses"},
+	{mutant.ReplacementVotes, "losses"},
+	{mutant.LowWaterMarkIgnored, "laggards"},
+	{mutant.AnyBallot, "updates"},
+	{mutant.PlainPasses, "updates"},
+	{mutant.AckBelowHeld, "updates"},
+	{mutant.BallotBelowHeld, "updates"},
+	{mutant.BallotBelowLowWaterMark, "updatesWithCollection"},
+	{mutant.PromiseInMemory, "updatesWithRestarts"},
+	{mutant.RepairDecides, "updates"},
+	{mutant.RejectsUncommitted, "updates"},
+	{mutant.RejectionKeepsProposal, "updatesWithExpiry"},
+	{mutant.ForgetsAttempts, "updates"},
+	{mutant.WritesAgain, "updates"},
+	{mutant.Guesses, "updates"},
+	{mutant.LateComers, "updates"},
+	{mutant.OneName, "batchedUpdates"},
+	{mutant.LoserStays, "preemptedWrites"},
+	{mutant.SameToken, "expiringLeases"},
+	{mutant.LeaseByWall, "leases"},
+	{mutant.ExpiryUnsettledByRead, "expiries"},
+	{mutant.ExpiryUnsettledByUpdate, "expiries"},
+	{mutant.ExpiryDuringRound, "expiries"},
+	{mutant.LockRenames, "locks"},
+	{mutant.EditsThrough, "locks"},
+	{mutant.OwnClock, ""},
+	{mutant.StaleFactor, "changes"},
+	{mutant.ReadKeysFree, "rounds"},
+	{mutant.LowRoundBallot, "rounds"},
+	{mutant.RoundPassesLock, "rounds"},
+	{mutant.PromiseNotKept, "roundsWithRestarts"},
+	{mutant.PromiseEndsWithRelease, "olderWriteAroundRound"},
+	{mutant.RoundTrustsHighest, "rounds"},
+	{mutant.RoundTrustsExpired, "expiryBesideUpdate"},
+	{mutant.AcceptsSome, "rounds"},
+	{mutant.ReleasesAtAccept, "rounds"},
+	{mutant.AcceptsBare, "rounds"},
+	{mutant.ReleasesInDoubt, "rounds"},
+	{mutant.ReleasesAny, "rounds"},
+	{mutant.RunsAgainInDoubt, "rounds"},
+	{mutant.WritesPassRound, "rounds"},
+	{mutant.UpdatesPassRound, "rounds"},
+	{mutant.CopiesAlone, "rounds"},
+	{mutant.ExpiryIgnoresRound, "expiryBesideRound"},
+	{mutant.ReleaseHidesProposal, "releaseBeforeAccept"},
+	{mutant.NobodyRecovers, "rounds"},
+	{mutant.RecoversOneKey, "rounds"},
+	{mutant.RecoveryTrustsMajority, "rounds"},
+	{mutant.RecoveryGivesUp, "rounds"},
+	{mutant.ProposesBelowWrite, "transactions"},
+	{mutant.BypassForgetsPromise, ""},
 }
 
 // directions change the configuration that a seed has drawn, so that a run
@@ -456,7 +453,7 @@ func lateAssignments(w *swarm, d dice) {
 	w.think = 500 * time.Millisecond
 }
 
-var simBug = flag.String("sim.bug", "", "plant only the bugs whose description contains this")
+var simBug = flag.String("sim.bug", "", "plant only the bugs whose sentence contains this")
 
 // mutantSeeds is the maximum number of seeds that it may take to find a
 // planted bug.
@@ -466,29 +463,17 @@ const mutantSeeds = 5000
 // themselves. Porcupine finds these bugs with all other predicates switched
 // off.
 func TestHistoriesFindBugs(t *testing.T) {
-	defer func() { mutant.Planted = mutant.None }()
-	for _, p := range plantedBugs {
-		switch p.bug {
-		case mutant.WallClock, mutant.ClocksAtOne, mutant.BlindApply, mutant.FirstResponse, mutant.ReadAtOne,
-			mutant.NoWriteBack, mutant.NoAssignment:
-		default:
-			continue
+	test := mutant.Test{Run: func(_ *testing.T, seed uint64) error {
+		s := newSim(seed, *simOperations, nil)
+		s.predicate = "P5"
+		s.run()
+		if s.violation != nil {
+			return s.violation
 		}
-		mutant.Planted = p.bug
-		for seed := uint64(1); ; seed++ {
-			s := newSim(seed, *simOperations, nil)
-			s.predicate = "P5"
-			s.run()
-			if s.violation != nil {
-				t.Logf("%d seeds: %s", seed, p.what)
-				break
-			}
-			if seed == mutantSeeds {
-				t.Errorf("%d seeds do not find: %s", mutantSeeds, p.what)
-				break
-			}
-		}
-	}
+		return nil
+	}}
+	test.MustFind(t, mutant.Seeds(mutantSeeds), mutant.WallClock, mutant.ClocksAtOne, mutant.BlindApply,
+		mutant.FirstResponse, mutant.ReadAtOne, mutant.NoWriteBack, mutant.NoAssignment)
 }
 
 // seedsFile has a line for each planted bug: a seed that finds it, a tab, and what the bug is.
@@ -498,38 +483,29 @@ var recordSeeds = flag.Bool("sim.record", false, "write the seeds that find plan
 
 // TestPlantedBugs shows that the simulator finds every planted bug, and nothing with the same
 // seed without it. Changes of the engine or the simulator change what a seed does. If the
-// recorded seed no longer finds its bug, the test searches for another one. Bugs that no seed
-// is known to find are searched for only while seeds are recorded, and then fail the test.
+// recorded seed no longer finds its bug, the test searches for another one.
 func TestPlantedBugs(t *testing.T) {
-	defer func() { mutant.Planted = mutant.None }()
+	tests := map[string]*mutant.Test{}
+	for name := range directions {
+		tests[name] = directedTest(name)
+	}
+
 	recorded := readSeeds(t)
 	var seeds strings.Builder
 	for _, p := range plantedBugs {
-		if !strings.Contains(p.what, *simBug) {
+		if !strings.Contains(string(p.bug), *simBug) {
 			continue
 		}
-		direct := directions[p.direct]
-		seed := recorded[p.what]
-		if seed == 0 && !*recordSeeds {
-			t.Logf("no seed is known to find %q", p.what)
+		known := recorded[p.bug]
+		seed, err := tests[p.direct].Find(t, p.seeds(known), p.bug)
+		if err != nil {
+			t.Errorf("%s: %v", p.bug, err)
 			continue
 		}
-		mutant.Planted = p.bug
-		if seed == 0 || len(runChunk(seed, seed, direct).failures) == 0 {
-			failure := firstFailure(direct, mutantSeeds)
-			if failure == nil {
-				t.Errorf("%d seeds do not find %q", mutantSeeds, p.what)
-				continue
-			}
-			t.Logf("seed %d finds %q, and no longer seed %d: make mutants records it", failure.seed, p.what, seed)
-			seed = failure.seed
+		if seed != known {
+			t.Logf("seed %d finds %q, and no longer seed %d: make mutants records it", seed, p.bug, known)
 		}
-		mutant.Planted = mutant.None
-		if c := runChunk(seed, seed, direct); len(c.failures) > 0 {
-			t.Errorf("direction %q, without a bug: %s", p.direct, c.failures[0].report(p.direct))
-			continue
-		}
-		fmt.Fprintf(&seeds, "%d\t%s\n", seed, p.what)
+		fmt.Fprintf(&seeds, "%d\t%s\n", seed, p.bug)
 	}
 	if *recordSeeds && *simBug == "" {
 		if err := os.WriteFile(seedsFile, []byte(seeds.String()), 0o644); err != nil {
@@ -538,21 +514,43 @@ func TestPlantedBugs(t *testing.T) {
 	}
 }
 
-// readSeeds returns the recorded seeds by what the bug is.
-func readSeeds(t *testing.T) map[string]uint64 {
+// directedTest runs the simulator in a direction. TestDirections replays a failed control, with a trace.
+func directedTest(direction string) *mutant.Test {
+	return &mutant.Test{Run: func(_ *testing.T, seed uint64) error {
+		if c := runChunk(seed, seed, directions[direction]); len(c.failures) > 0 {
+			return fmt.Errorf("direction %q: %w", direction, c.failures[0].violation)
+		}
+		return nil
+	}}
+}
+
+// seeds yields the recorded seed, unless that is 0, and then searches for another one that fails.
+func (p plantedBug) seeds(recorded uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		if recorded != 0 && !yield(recorded) {
+			return
+		}
+		if failure := firstFailure(directions[p.direct], mutantSeeds); failure != nil {
+			yield(failure.seed)
+		}
+	}
+}
+
+// readSeeds returns the recorded seed of each bug.
+func readSeeds(t *testing.T) map[mutant.Bug]uint64 {
 	t.Helper()
 	text, err := os.ReadFile(seedsFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	seeds := map[string]uint64{}
+	seeds := map[mutant.Bug]uint64{}
 	for line := range strings.Lines(string(text)) {
 		number, what, _ := strings.Cut(strings.TrimSpace(line), "\t")
 		seed, err := strconv.ParseUint(number, 10, 64)
 		if err != nil {
 			t.Fatalf("%s: want a seed, a tab and a planted bug, got %q", seedsFile, line)
 		}
-		seeds[what] = seed
+		seeds[mutant.Bug(what)] = seed
 	}
 	return seeds
 }
@@ -572,9 +570,9 @@ func TestDirections(t *testing.T) {
 // firstFailure returns the first seed that fails, up to a number of seeds, or
 // nil.
 func firstFailure(direct func(*swarm, dice), seeds uint64) *simFailure {
-	const group = 20
-	for from := uint64(1); from <= seeds; from += group {
-		if c := runChunk(from, min(from+group-1, seeds), direct); len(c.failures) > 0 {
+	const chunk = 20
+	for from := uint64(1); from <= seeds; from += chunk {
+		if c := runChunk(from, min(from+chunk-1, seeds), direct); len(c.failures) > 0 {
 			return &c.failures[0]
 		}
 	}

@@ -3,7 +3,6 @@
 package cluster_test
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/cluster"
@@ -15,139 +14,107 @@ import (
 func TestPlantedBugs(t *testing.T) {
 	// A bug may need a certain order of messages, so it gets several seeds.
 	const seeds = 40
-	for _, tc := range []struct {
-		name string
-		bug  mutant.Bug
-		scenario
-	}{
-		{"EarlyAck", mutant.EarlyAck, writesSurvivePowerLoss},
-		{"DroppedTombstone", mutant.DroppedTombstone, deleteOutvotesStaleReplica},
-		{"LowEpochs", mutant.LowEpochs, formerOwnerRejectsOldRing},
-		{"NoMessageBound", mutant.NoMessageBound, lateMessageRevivesNothing},
-		{"PrepareFromDisk", mutant.PrepareFromDisk, prepareSeesUnsyncedWrite},
-		{"AssignByAnyone", mutant.AssignByAnyone, lateAssignmentIsIgnored},
-		{"NewestSampleOnly", mutant.NewestSampleOnly, lostRecordsAreNoticed},
-		{"SameIncarnation", mutant.SameIncarnation, restartIssuesOtherVersions},
-		{"CollectAtMajority", mutant.CollectAtMajority, tombstonesWaitForAllReplicas},
-		{"GarbageEntryStays", mutant.GarbageEntryStays, deletionBeforeExpiryIsCollected},
-		{"LowWaterMarksLeft", mutant.LowWaterMarksLeft, lowWaterMarksMove},
-		{"JoinWithoutCleanup", mutant.JoinWithoutCleanup, formerOwnerIsCleaned},
-		{"LatePrune", mutant.LatePrune, latePruneDropsNothing},
-		{"CursorOutlivesRestart", mutant.CursorOutlivesRestart, restartRepeatsCleanup},
-		{"SharedCheckpoint", mutant.SharedCheckpoint, cancelledMigrationStartsAfresh},
-		{"StaleFreeze", mutant.StaleFreeze, freezeStopsCutOffCoordinator},
-		{"StaleFactor", mutant.StaleFactor, resizeReachesCachedTenants},
-		{"ReplacementVotes", mutant.ReplacementVotes, rebuildWaitsForIntactReplica},
-		{"NoFence", mutant.NoFence, rebuildWaitsForIntactReplica},
-		{"CopyFromOne", mutant.CopyFromOne, rebuildWaitsForIntactReplica},
-		{"SalvageFromFormerOwners", mutant.SalvageFromFormerOwners, salvageIgnoresFormerOwners},
-		{"DirtyInMemory", mutant.DirtyInMemory, deadValuesAreKnownAfterCrash},
-		{"SettlesUnrepaired", mutant.SettlesUnrepaired, compactErasesDeadValues},
-		{"ReusesLogs", mutant.ReusesLogs, compactWaitsForBackup},
-		{"ErasesUnderSnapshot", mutant.ErasesUnderSnapshot, compactWaitsForBackup},
-		{"NoDrain", mutant.NoDrain, migrationWaitsForPromises},
-		{"DrainsFew", mutant.DrainsFew, migrationWaitsForPromises},
-		{"BypassForgetsPromise", mutant.BypassForgetsPromise, readBypassesHolderBesideRound},
-		{"CutsPromised", mutant.CutsPromised, backupWaitsForPromises},
-		{"NoHold", mutant.NoHold, backupKeepsOrder(slowHold)},
-		{"CountsLate", mutant.CountsLate, backupKeepsOrder(lateHold)},
-		{"CountsExpired", mutant.CountsExpired, backupKeepsOrder(pausedHold)},
-		{"AnyMajority", mutant.AnyMajority, backupCoversTheRing},
-		{"CurrentRing", mutant.CurrentRing, backupUsesItsRing},
-		{"FormerOwners", mutant.FormerOwners, backupUsesItsRing},
-		{"MarksAbsent", mutant.MarksAbsent, chainFindsLateVersions},
-		{"MarksUnconfirmed", mutant.MarksUnconfirmed, skippingMarksOnlyConfirmedNodes},
-		{"SkipsUncovered", mutant.SkipsUncovered, skippingNeedsCoverage},
-		{"ChangedIsHighest", mutant.ChangedIsHighest, chainFindsLateVersions},
-		{"IgnoresRestart", mutant.IgnoresRestart, chainSurvivesRestart},
-		{"IgnoresOverflow", mutant.IgnoresOverflow, chainSurvivesOverflow},
-		{"ForgetsLocks", mutant.ForgetsLocks, chainListsOldLocks},
-		{"OutlivesExcise", mutant.OutlivesExcise, healingEndsSnapshots},
-		{"UnknownIsEmpty", mutant.UnknownIsEmpty, restartsEndSnapshots},
-		{"ConfirmsAnyMark", mutant.ConfirmsAnyMark, chainEndsWhenAllGoesBack},
-		{"ForgetsDrops", mutant.ForgetsDrops, chainEndsWithItsTombstones},
-		{"OlderDiskVotes", mutant.OlderDiskVotes, olderDiskIsRebuilt},
-		{"AgeFromStart", mutant.AgeFromStart, agesSurviveRestarts},
-		{"StripByFastestClock", mutant.StripByFastestClock, fastClockStripsNothing},
-		{"StrippedLooksWhole", mutant.StrippedLooksWhole, strippedIsNeverEmpty},
-		{"HeldLeaseCollected", mutant.HeldLeaseCollected, renewedLeaseIsKept},
-		{"ShortLogVotes", mutant.ShortLogVotes, shortLogHasNoVote},
-		{"DiscardedRangeVotes", mutant.DiscardedRangeVotes, damageIsHealed},
-		{"DiscardWithoutSources", mutant.DiscardWithoutSources, damageWaitsForSources},
-		{"OwnClock", mutant.OwnClock, coordinatorUsesMedianClock},
-		{"ProposalUnreported", mutant.ProposalUnreported, watchSeesUpdates},
-		{"ExpiryByClock", mutant.ExpiryByClock, expiryOutlivesFailedRenewal},
-		{"TokenAhead", mutant.TokenAhead, tokenCoversOnlySentChanges},
-		{"ReadCoversLaterReports", mutant.ReadCoversLaterReports, watchSeesLateCommit},
-		{"NewestIsCommitted", mutant.NewestIsCommitted, resyncOutlivesFailedDelete},
-		{"EvictedIsAbsent", mutant.EvictedIsAbsent, evictedKeysAreFound},
-		{"EdgeMovesNoKeys", mutant.EdgeMovesNoKeys, treeFollowsTheRing},
-		{"OverwriteNotLogged", mutant.OverwriteNotLogged, treeSurvivesPowerLoss},
-		{"LoadOverwrites", mutant.LoadOverwrites, loadYieldsToCommits},
-		{"MinorityIsCopied", mutant.MinorityIsCopied, copyHonoursPromises},
-		{"StoreTrusted", mutant.StoreTrusted, olderMetadataIsRestored},
-		{"CatalogFromOne", mutant.CatalogFromOne, minorityProvesNothing},
-		{"ReliesOnStore", mutant.ReliesOnStore, collectionNeedsAMajority},
-		{"RebuildsWaitForEachOther", mutant.RebuildsWaitForEachOther, lostDisksAreRebuiltTogether},
-		{"AbsenceDeletes", mutant.AbsenceDeletes, unrecordedKeyspaceIsKept},
-		{"GapsIgnored", mutant.GapsIgnored, watchResyncsAfterGap},
-		{"FilterMissesNewWatch", mutant.FilterMissesNewWatch, addedWatchMissesNothing},
-		{"WriteBackUnhedged", mutant.WriteBackUnhedged, silenceCostsLittle(silences["stalled disk"], false)},
-		{"AwaitsSilentNodes", mutant.AwaitsSilentNodes, silenceCostsLittle(silences["silent node"], false)},
-		{"CoordinatorIgnoresRule", mutant.CoordinatorIgnoresRule, coordinatorsShareTheRule},
-		{"ScanOmitsSet", mutant.ScanOmitsSet, scansMeetEverySet},
-		{"ScanNeedsTooFew", mutant.ScanNeedsTooFew, scansMeetEverySet},
-		{"ScanTrustsOldReplicas", mutant.ScanTrustsOldReplicas, cutOffReplicasListNothing},
-		{"MergesBeyondLastKey", mutant.MergesBeyondLastKey, listingsOutvoteStaleReplica},
-		{"NodesFilterTombstones", mutant.NodesFilterTombstones, listingsOutvoteStaleReplica},
-		{"ReverseRepeatsBoundary", mutant.ReverseRepeatsBoundary, listingsOutvoteStaleReplica},
-		{"IncompleteIndexAnswers", mutant.IncompleteIndexAnswers, listingsAvoidIncompleteIndex},
-		{"StaleEntryFailsScan", mutant.StaleEntryFailsScan, damageIsHealed},
-		{"OverwriteKeepsHead", mutant.OverwriteKeepsHead, listingsOutvoteStaleReplica},
-		{"HeadsOutliveRecords", mutant.HeadsOutliveRecords, damageIsHealed},
-		{"IsolationIgnored", mutant.IsolationIgnored, isolatedCoordinatorStepsDown},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			mutant.Planted = tc.bug
-			defer func() { mutant.Planted = mutant.None }()
-			for seed := range uint64(seeds) {
-				tc.config.Seed = seed
-				if err := cluster.Try(t, tc.config, tc.script); err != nil {
-					t.Logf("found with %.200s", strings.Join(strings.SplitN(err.Error(), "\n", 3)[:2], " "))
-					return
-				}
-			}
-			t.Errorf("not found with %d seeds", seeds)
-		})
+	plant := func(s scenario, bugs ...mutant.Bug) {
+		test := mutant.Test{Run: func(t *testing.T, seed uint64) error {
+			s.config.Seed = seed
+			return cluster.Try(t, s.config, s.script)
+		}}
+		test.MustFind(t, mutant.Seeds(seeds), bugs...)
 	}
+
+	plant(writesSurvivePowerLoss, mutant.EarlyAck)
+	plant(deleteOutvotesStaleReplica, mutant.DroppedTombstone)
+	plant(formerOwnerRejectsOldRing, mutant.LowEpochs)
+	plant(lateMessageRevivesNothing, mutant.NoMessageBound)
+	plant(prepareSeesUnsyncedWrite, mutant.PrepareFromDisk)
+	plant(lateAssignmentIsIgnored, mutant.AssignByAnyone)
+	plant(lostRecordsAreNoticed, mutant.NewestSampleOnly)
+	plant(restartIssuesOtherVersions, mutant.SameIncarnation)
+	plant(tombstonesWaitForAllReplicas, mutant.CollectAtMajority)
+	plant(deletionBeforeExpiryIsCollected, mutant.GarbageEntryStays)
+	plant(lowWaterMarksMove, mutant.LowWaterMarksLeft)
+	plant(formerOwnerIsCleaned, mutant.JoinWithoutCleanup)
+	plant(latePruneDropsNothing, mutant.LatePrune)
+	plant(restartRepeatsCleanup, mutant.CursorOutlivesRestart)
+	plant(cancelledMigrationStartsAfresh, mutant.SharedCheckpoint)
+	plant(freezeStopsCutOffCoordinator, mutant.StaleFreeze)
+	plant(resizeReachesCachedTenants, mutant.StaleFactor)
+	plant(rebuildWaitsForIntactReplica, mutant.ReplacementVotes, mutant.NoFence, mutant.CopyFromOne)
+	plant(salvageIgnoresFormerOwners, mutant.SalvageFromFormerOwners)
+	plant(deadValuesAreKnownAfterCrash, mutant.DirtyInMemory)
+	plant(compactErasesDeadValues, mutant.SettlesUnrepaired)
+	plant(compactWaitsForBackup, mutant.ReusesLogs, mutant.ErasesUnderSnapshot)
+	plant(migrationWaitsForPromises, mutant.NoDrain, mutant.DrainsFew)
+	plant(readBypassesHolderBesideRound, mutant.BypassForgetsPromise)
+	plant(backupWaitsForPromises, mutant.CutsPromised)
+	plant(backupKeepsOrder(slowHold), mutant.NoHold)
+	plant(backupKeepsOrder(lateHold), mutant.CountsLate)
+	plant(backupKeepsOrder(pausedHold), mutant.CountsExpired)
+	plant(backupCoversTheRing, mutant.AnyMajority)
+	plant(backupUsesItsRing, mutant.CurrentRing, mutant.FormerOwners)
+	plant(chainFindsLateVersions, mutant.MarksAbsent, mutant.ChangedIsHighest)
+	plant(skippingMarksOnlyConfirmedNodes, mutant.MarksUnconfirmed)
+	plant(skippingNeedsCoverage, mutant.SkipsUncovered)
+	plant(chainSurvivesRestart, mutant.IgnoresRestart)
+	plant(chainSurvivesOverflow, mutant.IgnoresOverflow)
+	plant(chainListsOldLocks, mutant.ForgetsLocks)
+	plant(healingEndsSnapshots, mutant.OutlivesExcise)
+	plant(restartsEndSnapshots, mutant.UnknownIsEmpty)
+	plant(chainEndsWhenAllGoesBack, mutant.ConfirmsAnyMark)
+	plant(chainEndsWithItsTombstones, mutant.ForgetsDrops)
+	plant(olderDiskIsRebuilt, mutant.OlderDiskVotes)
+	plant(agesSurviveRestarts, mutant.AgeFromStart)
+	plant(fastClockStripsNothing, mutant.StripByFastestClock)
+	plant(strippedIsNeverEmpty, mutant.StrippedLooksWhole)
+	plant(renewedLeaseIsKept, mutant.HeldLeaseCollected)
+	plant(shortLogHasNoVote, mutant.ShortLogVotes)
+	plant(damageIsHealed, mutant.DiscardedRangeVotes, mutant.StaleEntryFailsScan, mutant.HeadsOutliveRecords)
+	plant(damageWaitsForSources, mutant.DiscardWithoutSources)
+	plant(coordinatorUsesMedianClock, mutant.OwnClock)
+	plant(watchSeesUpdates, mutant.ProposalUnreported)
+	plant(expiryOutlivesFailedRenewal, mutant.ExpiryByClock)
+	plant(tokenCoversOnlySentChanges, mutant.TokenAhead)
+	plant(watchSeesLateCommit, mutant.ReadCoversLaterReports)
+	plant(resyncOutlivesFailedDelete, mutant.NewestIsCommitted)
+	plant(evictedKeysAreFound, mutant.EvictedIsAbsent)
+	plant(treeFollowsTheRing, mutant.EdgeMovesNoKeys)
+	plant(treeSurvivesPowerLoss, mutant.OverwriteNotLogged)
+	plant(loadYieldsToCommits, mutant.LoadOverwrites)
+	plant(copyHonoursPromises, mutant.MinorityIsCopied)
+	plant(olderMetadataIsRestored, mutant.StoreTrusted)
+	plant(minorityProvesNothing, mutant.CatalogFromOne)
+	plant(collectionNeedsAMajority, mutant.ReliesOnStore)
+	plant(lostDisksAreRebuiltTogether, mutant.RebuildsWaitForEachOther)
+	plant(unrecordedKeyspaceIsKept, mutant.AbsenceDeletes)
+	plant(watchResyncsAfterGap, mutant.GapsIgnored)
+	plant(addedWatchMissesNothing, mutant.FilterMissesNewWatch)
+	plant(silenceCostsLittle(silences["stalled disk"], false), mutant.WriteBackUnhedged)
+	plant(silenceCostsLittle(silences["silent node"], false), mutant.AwaitsSilentNodes)
+	plant(coordinatorsShareTheRule, mutant.CoordinatorIgnoresRule)
+	plant(scansMeetEverySet, mutant.ScanOmitsSet, mutant.ScanNeedsTooFew)
+	plant(cutOffReplicasListNothing, mutant.ScanTrustsOldReplicas)
+	plant(listingsOutvoteStaleReplica, mutant.MergesBeyondLastKey, mutant.NodesFilterTombstones,
+		mutant.ReverseRepeatsBoundary, mutant.OverwriteKeepsHead)
+	plant(listingsAvoidIncompleteIndex, mutant.IncompleteIndexAnswers)
+	plant(isolatedCoordinatorStepsDown, mutant.IsolationIgnored)
 }
 
 // TestPlantedBugsUnderRandomFaults shows that the random faults find bugs without being directed at them.
 func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 	for _, tc := range []struct {
-		name     string
 		bug      mutant.Bug
 		adjust   func(*randomRun)
 		workload cluster.Workload
 		symptom  string
 	}{
-		{"ScanTrustsOldReplicas", mutant.ScanTrustsOldReplicas, withPartitions, cluster.Inserts(3), "missed the key"},
-		{"ExpiryIsNoChange", mutant.ExpiryIsNoChange, mostlyTogether, cluster.Seats(), "both paid for"},
+		{mutant.ScanTrustsOldReplicas, withPartitions, cluster.Inserts(3), "missed the key"},
+		{mutant.ExpiryIsNoChange, mostlyTogether, cluster.Seats(), "both paid for"},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
-			mutant.Planted = tc.bug
-			defer func() { mutant.Planted = mutant.None }()
-			const seeds = 100
-			for seed := range uint64(seeds) {
-				run := newRandomRun(seed + 1)
-				tc.adjust(run)
-				err := cluster.Try(t, run.Config, randomFaults(run, []cluster.Workload{tc.workload}))
-				if err != nil && strings.Contains(err.Error(), tc.symptom) {
-					t.Logf("found with seed %d", run.Seed)
-					return
-				}
-			}
-			t.Errorf("not found with %d seeds", seeds)
-		})
+		test := mutant.Test{Symptom: tc.symptom, Run: func(t *testing.T, seed uint64) error {
+			run := newRandomRun(seed)
+			tc.adjust(run)
+			return cluster.Try(t, run.Config, randomFaults(run, []cluster.Workload{tc.workload}))
+		}}
+		test.MustFind(t, mutant.Seeds(100), tc.bug)
 	}
 }

@@ -3,8 +3,6 @@
 package engine_test
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
@@ -13,33 +11,17 @@ import (
 // TestPlantedBugs must not be parallel, because the bug is planted in the whole process.
 func TestPlantedBugs(t *testing.T) {
 	const seeds = 5
-	covered := map[mutant.Bug]bool{}
 	plant := func(s scenario, p path) {
-		for _, bug := range s.finds {
-			covered[bug] = true
-			t.Run(fmt.Sprint(s.name, "/", bug), func(t *testing.T) {
-				mutant.Planted = bug
-				defer func() { mutant.Planted = mutant.None }()
-				for seed := range uint64(seeds) {
-					if err := s.try(t, p, seed); err != nil {
-						t.Logf("found with %.200s", strings.SplitN(err.Error(), "\n", 3)[1])
-						return
-					}
-				}
-				t.Errorf("not found with %d seeds", seeds)
-			})
+		if len(s.finds) == 0 {
+			return
 		}
+		test := mutant.Test{Run: func(t *testing.T, seed uint64) error { return s.try(t, p, seed) }}
+		t.Run(s.name, func(t *testing.T) { test.MustFind(t, mutant.Seeds(seeds), s.finds...) })
 	}
 	for _, s := range scenariosWithLocks {
 		plant(s, withLocks)
 	}
 	for _, s := range scenariosInOneRound {
 		plant(s, inOneRound)
-	}
-
-	for bug := mutant.LockRenames; bug <= mutant.LateNotApplied; bug++ {
-		if !covered[bug] {
-			t.Errorf("no scenario finds bug %d", bug)
-		}
 	}
 }

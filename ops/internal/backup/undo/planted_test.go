@@ -11,23 +11,15 @@ import (
 // TestPlantedBugs must not be parallel, because a bug is planted in the whole process.
 func TestPlantedBugs(t *testing.T) {
 	for _, tc := range []struct {
-		name     string
 		bug      mutant.Bug
 		scenario string
 	}{
-		{"DiffByVersion", mutant.DiffByVersion, "same content"},
-		{"ComparesBallot", mutant.ComparesBallot, "proposed again"},
-		{"ComparesValue", mutant.ComparesValue, "bad value again"},
-		{"TrustsUndecidedID", mutant.TrustsUndecidedID, "invented id"},
+		{mutant.DiffByVersion, "same content"},
+		{mutant.ComparesBallot, "proposed again"},
+		{mutant.ComparesValue, "bad value again"},
+		{mutant.TrustsUndecidedID, "invented id"},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
-			mutant.Planted = tc.bug
-			defer func() { mutant.Planted = mutant.None }()
-			err := undoCases()[tc.scenario].try(t)
-			if err == nil {
-				t.Fatal("not found")
-			}
-			t.Logf("found with %.200s", err)
-		})
+		test := mutant.Test{Run: func(t *testing.T, _ uint64) error { return undoCases()[tc.scenario].try(t) }}
+		test.MustFind(t, mutant.Seeds(1), tc.bug)
 	}
 }
