@@ -97,8 +97,8 @@ type TransactionStats struct {
 	Committed, Unchanged, NotApplied, InDoubt uint64
 
 	Queued   int64  // Queued is the number of transactions that wait in this coordinator now.
-	Commits  uint64 // Commits counts the commits. A commit contains a group of one or more transactions.
-	Grouped  uint64 // Grouped counts the commits of more than one transaction.
+	Commits  uint64 // Commits counts the commits. A commit contains a batch of one or more transactions.
+	Batched  uint64 // Batched counts the commits of more than one transaction.
 	Attempts uint64
 	// Aborts counts the transactions aborted because they held locks too long, or their commit was in doubt.
 	Aborts uint64

@@ -217,7 +217,7 @@ func (m *Manager) countCommit(recordBytes int, totals commitTotals) {
 
 	m.stats.Commits++
 	if totals.writers > 1 {
-		m.stats.Grouped++
+		m.stats.Batched++
 	}
 	m.stats.RecordBytes += uint64(recordBytes)
 	m.stats.ReceiptBytes += uint64(totals.receiptBytes)

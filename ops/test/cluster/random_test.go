@@ -48,7 +48,7 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 	}
 	totals := eachRun(t, mostlyTogether, workloads...)
 	t.Cleanup(func() {
-		if totals.All >= 2000 && 5*totals.Grouped <= totals.All {
+		if totals.All >= 2000 && 5*totals.Batched <= totals.All {
 			t.Error("invalid runs: a fifth of the commits must have more than one transaction")
 		}
 	})

@@ -194,19 +194,19 @@ func (c *Cluster) CheckPromisesEnd() {
 
 // Commits counts how transactions have committed. The fields come from coord.TransactionStats.
 type Commits struct {
-	All, Grouped                 uint64
+	All, Batched                 uint64
 	Paths                        [coord.CommitPaths]uint64
 	Recoveries, FailedRecoveries uint64
 }
 
 func commitsOf(s coord.TransactionStats) Commits {
-	return Commits{s.Commits, s.Grouped, s.Paths, s.Recoveries, s.FailedRecoveries}
+	return Commits{s.Commits, s.Batched, s.Paths, s.Recoveries, s.FailedRecoveries}
 }
 
 // Add adds other counts.
 func (c *Commits) Add(other Commits) {
 	c.All += other.All
-	c.Grouped += other.Grouped
+	c.Batched += other.Batched
 	for path, count := range other.Paths {
 		c.Paths[path] += count
 	}
@@ -224,7 +224,7 @@ func (c Commits) WithLocks() (count uint64) {
 
 func (c Commits) String() string {
 	text := fmt.Sprintf("%d commits, %d of them of several transactions; %d recoveries, and %d failed; transactions:",
-		c.All, c.Grouped, c.Recoveries, c.FailedRecoveries)
+		c.All, c.Batched, c.Recoveries, c.FailedRecoveries)
 	for path, count := range c.Paths {
 		text += fmt.Sprintf(" %v=%d", coord.CommitPath(path), count)
 	}

@@ -108,7 +108,7 @@ var batchScenarios = []scenario{
 			keyed(transfer(), "1"), snapshot("x"), transfer(), keyed(transfer(), "2"), keyed(transfer(), "3"),
 		}
 		w.expectX("10 9 9 8 7", together(w, reqs...)...)
-		expect(w, "commits and batches", fmt.Sprint(w.a.stats().Commits, w.a.stats().Grouped), "1 1")
+		expect(w, "commits and batches", fmt.Sprint(w.a.stats().Commits, w.a.stats().Batched), "1 1")
 		w.expectX("10 8 7", w.b.submit(w.Context(), reqs[0], reqs[3], reqs[4])()...)
 		w.expectValues(values{"x": "6", "y": "14"})
 	}},

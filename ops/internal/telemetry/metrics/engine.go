@@ -72,7 +72,7 @@ func (w *Writer) transactions(s coord.TransactionStats) {
 	w.Counter("coordinator_transaction_commits_total",
 		"Commits. Transactions that have waited for each other share one.", s.Commits)
 	w.Counter("coordinator_transaction_group_commits_total", "Commits that contain more than one transaction.",
-		s.Grouped)
+		s.Batched)
 	w.Counter("coordinator_transaction_attempts_total",
 		"Attempts of transactions. One begins again if it yields to an older one, or is aborted.", s.Attempts)
 	w.Counter("coordinator_transaction_aborts_total",

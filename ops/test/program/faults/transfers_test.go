@@ -274,13 +274,13 @@ func (r *round) judgeBank() {
 	r.t.Logf("%d transfers, %d audits; %d coordinators killed, %d with locks; %d times the accounts were read, "+
 		"within %v",
 		r.bank.transfers, r.bank.audits, len(r.bank.deaths), r.bank.locksLeft, judged, slowest.Round(time.Millisecond))
-	var commits, grouped float64
+	var commits, batched float64
 	for _, s := range r.coordinators() {
 		commits += harness.Metric(r.t, s.Process, "coordinator_transaction_commits_total")
-		grouped += harness.Metric(r.t, s.Process, "coordinator_transaction_group_commits_total")
+		batched += harness.Metric(r.t, s.Process, "coordinator_transaction_group_commits_total")
 	}
 	r.t.Logf("%.0f of the %.0f commits since the coordinators last started had more than one transaction",
-		grouped, commits)
+		batched, commits)
 	if r.bank.transfers == 0 {
 		r.t.Error("no transfer has succeeded")
 	}
