@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/pairdb/coordinator/coord"
@@ -35,9 +36,8 @@ import (
 	"github.com/pairdb/coordinator/ops/config"
 	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/test/support/fakeengine"
+	"github.com/pairdb/coordinator/ops/test/support/frontend"
 	"github.com/pairdb/coordinator/rpc/auth"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb"
-	"github.com/pairdb/coordinator/rpc/coordinatorpb/legacypb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
@@ -474,27 +474,17 @@ func TestAccessMatrix(t *testing.T) {
 	}
 
 	e := new(countingEngine)
-	gate, err := entry.New(entry.Options{Engine: fakeengine.Parts(e), Auth: g.Tokens})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := grpcapi.New(grpcapi.Options{
-		Gate: gate, Admin: fakeengine.Admin(gate, fakeengine.Parts(e)), TLS: g.Clients,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	front := frontend.New(nil, entry.Options{Engine: fakeengine.Parts(e), Auth: g.Tokens})
+	front.Admin = fakeengine.Admin(front.Gate, front.Parts)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	served := make(chan error, 1)
-	go func() { served <- s.Serve(lis) }()
+	s := front.ServeOn(lis, func(o *grpcapi.Options) { o.TLS = g.Clients })
 	t.Cleanup(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		_ = s.Stop(ctx)
-		<-served
 	})
 
 	authorities := x509.NewCertPool()
@@ -579,15 +569,12 @@ func ptr[T any](v T) *T { return &v }
 func services(t *testing.T) map[string]protoreflect.MethodDescriptors {
 	t.Helper()
 	all := map[string]protoreflect.MethodDescriptors{}
-	for name, file := range map[string]protoreflect.FileDescriptor{
-		coordinatorpb.CoordinatorService_ServiceDesc.ServiceName: coordinatorpb.File_coordinatorpb_coordinator_proto,
-		legacypb.CoordinatorService_ServiceDesc.ServiceName:      legacypb.File_coordinatorpb_legacypb_legacy_proto,
-	} {
-		s := file.Services().ByName("CoordinatorService")
-		if s == nil || string(s.FullName()) != name {
-			t.Fatalf("no service %s in %s", name, file.Path())
+	for _, name := range []string{"pairdb.coordinator.v1.CoordinatorService", "proto.CoordinatorService"} {
+		service, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+		if err != nil {
+			t.Fatalf("service %s: %v", name, err)
 		}
-		all[name] = s.Methods()
+		all[name] = service.(protoreflect.ServiceDescriptor).Methods()
 	}
 	return all
 }
