@@ -24,7 +24,7 @@ func TestPlantedBugs(t *testing.T) {
 
 	plant(writesSurvivePowerLoss, mutant.EarlyAck)
 	plant(deleteOutvotesStaleReplica, mutant.DroppedTombstone)
-	plant(formerOwnerRejectsOldRing, mutant.LowEpochs)
+	plant(formerOwnerRejectsOldRing, mutant.LowEpochs, mutant.EpochNotSent, mutant.StaleRingUntyped)
 	plant(lateMessageRevivesNothing, mutant.NoMessageBound)
 	plant(prepareSeesUnsyncedWrite, mutant.PrepareFromDisk)
 	plant(lateAssignmentIsIgnored, mutant.AssignByAnyone)
@@ -86,7 +86,7 @@ func TestPlantedBugs(t *testing.T) {
 	plant(collectionNeedsAMajority, mutant.ReliesOnStore)
 	plant(lostDisksAreRebuiltTogether, mutant.RebuildsWaitForEachOther)
 	plant(unrecordedKeyspaceIsKept, mutant.AbsenceDeletes)
-	plant(watchResyncsAfterGap, mutant.GapsIgnored)
+	plant(watchResyncsAfterGap, mutant.GapsIgnored, mutant.ForgottenIsUntyped)
 	plant(addedWatchMissesNothing, mutant.FilterMissesNewWatch)
 	plant(silenceCostsLittle(silences["stalled disk"], false), mutant.WriteBackUnhedged)
 	plant(silenceCostsLittle(silences["silent node"], false), mutant.AwaitsSilentNodes)

@@ -376,3 +376,11 @@ const (
 	FencesUnlock      Bug = "the unlock of a receipt is refused after the end of its stamp"
 	LateNotApplied    Bug = "a request whose stamp has ended says that it is not applied"
 )
+
+// The encoding of calls to storage nodes.
+const (
+	EpochNotSent       Bug = "the message of a call on keys lacks the epoch"
+	HeaderNotRead      Bug = "a node does not read the epoch from the message of a request"
+	StaleRingUntyped   Bug = "the error for an outdated ring arrives without its type"
+	ForgottenIsUntyped Bug = "the error for forgotten changes arrives without its kind"
+)
