@@ -4,24 +4,24 @@ package upgrade
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// TestUpgradeAndRegrouping upgrades six machines without groups, and regroups them. No operation fails, the history
+// TestUpgradeAndRegrouping upgrades six machines, and regroups them by new zones. No operation fails, the history
 // is linearizable, and the backups of each stage restore.
 func TestUpgradeAndRegrouping(t *testing.T) {
 	if *oldProgram == "" {
 		t.Skip("needs -upgrade.old")
 	}
 	c := harness.StartCluster(t, harness.Shape{Combined: 6, Pool: 2, Program: *oldProgram})
-	if strings.Contains(c.Run("node", "list"), "group-") {
-		t.Skip("needs an old program that forms no groups")
-	}
 	store(t, c.Endpoint)
 	l := harness.NewLoad(t)
 	all := c.All().Client(client.Options{IdempotentWrites: true})
@@ -44,6 +44,7 @@ func TestUpgradeAndRegrouping(t *testing.T) {
 		l.Await(20, time.Minute)
 	}
 	finish(c, c.Coordinators[0])
+	spoilGroups(c)
 	awaitOutput(c, "Regrouping the storage nodes would help", "status")
 	backUp()
 	backUp()
@@ -52,7 +53,7 @@ func TestUpgradeAndRegrouping(t *testing.T) {
 	before := l.Done.Load()
 	began := time.Now()
 	c.Run("node", "zones", "-apply")
-	awaitOutput(c, "group-2", "node", "list")
+	awaitZones(c)
 	t.Logf("%d operations ran during the regrouping, which took %v", l.Done.Load()-before, time.Since(began))
 	backUp()
 	backUp()
@@ -66,10 +67,37 @@ func TestUpgradeAndRegrouping(t *testing.T) {
 		checkRestored(t, dev)
 		dev.Expect(0, fmt.Sprint(last), "get", "backups")
 	}
+
+	// Between builds of one cluster version, the finish changes nothing, and the first chain continues across it.
 	list := c.Run("backup", "list", place)
-	if strings.Count(list, "incremental") != 2 {
-		t.Errorf("want two incremental backups:\n%s", list)
+	if n := strings.Count(list, "incremental"); n < 2 || n > 3 {
+		t.Errorf("want two or three incremental backups:\n%s", list)
 	}
+}
+
+// spoilGroups records three zones, so that two members of each group share one.
+func spoilGroups(c *harness.Cluster) {
+	admin := c.Coordinators[0].Dial()
+	nodes := must.Value(admin.ListStorageNodes(c.T.Context(), &pb.ListStorageNodesRequest{}))(c.T).Nodes
+	slices.SortFunc(nodes, func(a, b *pb.StorageNodeInfo) int { return strings.Compare(a.Group, b.Group) })
+	for i, n := range nodes {
+		moved := &pb.AddStorageNodeRequest{NodeId: n.NodeId, Host: n.Host, Port: n.Port, Zone: fmt.Sprint("zone-", i/2)}
+		must.Value(admin.AddStorageNode(c.T.Context(), moved))(c.T)
+	}
+}
+
+// awaitZones waits until the replicas are placed by the recorded zones.
+func awaitZones(c *harness.Cluster) {
+	admin := c.Coordinators[0].Dial()
+	pending := func(n *pb.StorageNodeInfo) bool { return n.PlacedZone != n.Zone }
+	harness.Eventually(c.T, 30*time.Minute, func() error {
+		listed, err := admin.ListStorageNodes(c.T.Context(), &pb.ListStorageNodesRequest{})
+		if slices.ContainsFunc(listed.GetNodes(), pending) {
+			harness.Pause(c.T.Context(), time.Second)
+			return fmt.Errorf("the zones are not applied: %v", listed)
+		}
+		return err
+	})
 }
 
 // awaitOutput repeats a command until it prints a text.
