@@ -63,7 +63,7 @@ type Migration struct {
 	To   int `json:"to,omitempty"`
 	// Zones maps node ids to the new zones while a MigrationZones is in progress.
 	Zones map[string]string `json:"zones,omitempty"`
-	// Groups maps node ids to the new groups likewise. It is empty before cluster version 5.
+	// Groups maps node ids to the new groups likewise.
 	Groups map[string]string `json:"groups,omitempty"`
 	// Joining is the node to be added, or the new data directory and address of a replaced node.
 	Joining *StorageNode `json:"joining,omitempty"`

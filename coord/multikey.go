@@ -93,8 +93,7 @@ var ErrPromisesOpen = fmt.Errorf("%w: it has promises for transactions that have
 // PromiseLister is the role of a storage node that shows its multi-key promises. Nodes without promises that include
 // a member of every quorum prove that no multi-key round is undecided. Migrations and backups wait for that proof.
 type PromiseLister interface {
-	// OpenPromises reports the promises that the node has after all calls with a lower epoch. It needs cluster
-	// version 5.
+	// OpenPromises reports the promises that the node has after all calls with a lower epoch.
 	OpenPromises(context.Context, PromisesRequest) (OpenPromises, error)
 }
 
@@ -140,8 +139,8 @@ const (
 	PathReplication
 	// PathMigration is that of all transactions from shortly before a migration until its end.
 	PathMigration
-	// PathUpgrade is that of all transactions before cluster version 5.
-	PathUpgrade
+	// PathForced is that of all transactions of an engine with the option AlwaysLock.
+	PathForced
 	// PathContention is that of keys which other requests hold or wait for, or which a backup is about to read.
 	PathContention
 	// PathStaleReplica is that of a key whose replicas differ. The lock repairs it.
@@ -158,7 +157,7 @@ const (
 // String returns the name of the path in traces and metrics.
 func (p CommitPath) String() string {
 	return [CommitPaths]string{
-		"one_round", "ranges", "many_keys", "large_value", "replica_sets", "replication_factor", "migration", "upgrade",
+		"one_round", "ranges", "many_keys", "large_value", "replica_sets", "replication_factor", "migration", "forced",
 		"contention", "stale_replica", "clock", "unavailable",
 	}[p]
 }

@@ -15,7 +15,7 @@ type ClusterVersion uint32
 
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
-	OldestClusterVersion ClusterVersion = ClusterVersion4
+	OldestClusterVersion ClusterVersion = ClusterVersion5
 	NewestClusterVersion ClusterVersion = ClusterVersion5
 )
 
@@ -77,11 +77,14 @@ func (s ClusterVersions) CheckEpoch(epoch uint64) error {
 
 // releasesAfter names the releases through which a cluster must go, from a version that this build does not support.
 func releasesAfter(v ClusterVersion) string {
-	const previous = "release 0.4.0 (commit 5742622b)"
-	if v < ClusterVersion3 {
-		return "release 0.3.0 (commit 95b4b380), and then likewise " + previous + ","
+	releases := "release 0.5.0 (commit 5f7aba3a)"
+	if v < ClusterVersion4 {
+		releases = "release 0.4.0 (commit 5742622b), and then likewise " + releases + ","
 	}
-	return previous
+	if v < ClusterVersion3 {
+		releases = "release 0.3.0 (commit 95b4b380), " + releases
+	}
+	return releases
 }
 
 // Process is a coordinator or a storage node that takes part in an upgrade.

@@ -251,22 +251,23 @@ func TestIndexesHaveTheirOwnNamespaces(t *testing.T) {
 // After a rollback, the previous release would change records and leave the entries of a new index as they are.
 func TestIndexBeginsWithItsClusterVersion(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
-		n := openTestNode(t, NodeOptions{})
+		const next = coord.NewestClusterVersion + 1
+		n := openTestNode(t, NodeOptions{Supports: coord.ClusterVersions{Oldest: next - 1, Newest: next}})
 		mustCommit(t, n, func(w *writer) {
 			w.Remove([]byte(layout.GarbageKey))
-			n.garbage.since = coord.NewestClusterVersion
+			n.garbage.since = next
 			w.whenDurable(func() { must.Succeed(t, n.garbage.load(n.db.DB, w)) })
 		})
 		entries := (&agingNode{Node: n, t: t}).entries
 
-		must.Succeed(t, n.ensureEpoch(t.Context(), coord.NewestClusterVersion.FirstEpoch()-1))
+		must.Succeed(t, n.ensureEpoch(t.Context(), next.FirstEpoch()-1))
 		mustApply(t, n, "k", deletion(1))
 		time.Sleep(time.Second)
 		if entries() != 0 || n.garbage.Complete() {
 			t.Errorf("before the upgrade, the index has %d entries, or is complete", entries())
 		}
 
-		must.Succeed(t, n.ensureEpoch(t.Context(), coord.NewestClusterVersion.FirstEpoch()))
+		must.Succeed(t, n.ensureEpoch(t.Context(), next.FirstEpoch()))
 		time.Sleep(time.Second)
 		if entries() != 1 || !n.garbage.Complete() {
 			t.Errorf("after the upgrade, the index has %d entries, or is incomplete", entries())

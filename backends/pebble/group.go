@@ -97,9 +97,7 @@ func (g *group) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) 
 			g.read(call)
 		case call.Kind == coord.CallReleaseKeys:
 			// Even a late release spares the keys a recovery.
-			if err := g.release(w, call); err != nil {
-				call.Finish(err)
-			}
+			g.release(w, call)
 		case expired(call, now):
 			call.Finish(errLate)
 		default:

@@ -47,9 +47,6 @@ func (g *group) checkRound(w *writer, call *coord.Call) error {
 	if err := g.checkSender(call, w.now); err != nil {
 		return err
 	}
-	if err := checkRoundsExist(call.Epoch); err != nil {
-		return err
-	}
 	if err := checkRoundForm(call); err != nil {
 		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}
@@ -65,15 +62,6 @@ func (g *group) checkRound(w *writer, call *coord.Call) error {
 		}
 	}
 	return g.space.AdmitRound(call)
-}
-
-// checkRoundsExist rejects an epoch at which a coordinator or node may be running that ignores multi-key promises.
-func checkRoundsExist(epoch uint64) error {
-	if v := coord.ClusterVersionOf(epoch); v < coord.ClusterVersion5 {
-		return fmt.Errorf("%w: a multi-key round needs cluster version %d, not %d",
-			coord.ErrReplicaRejected, coord.ClusterVersion5, v)
-	}
-	return nil
 }
 
 // checkRoundForm returns an error if the prepare or accept of a round is malformed.
@@ -214,11 +202,7 @@ func (g *group) planChange(w *writer, call *coord.Call, i int) (change, error) {
 }
 
 // release ends a multi-key promise. The response waits for the commit, which may have the round's accept.
-func (g *group) release(w *writer, call *coord.Call) error {
-	if err := checkRoundsExist(g.epoch.current.Load()); err != nil {
-		return err
-	}
+func (g *group) release(w *writer, call *coord.Call) {
 	g.multiKey.Release(call, w.now.Clock, g.multiKey.on(w))
 	g.respondAfterCommit(call, response{})
-	return nil
 }

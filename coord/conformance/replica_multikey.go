@@ -18,7 +18,7 @@ var multiKeyCases = []struct {
 	run  func(*replicaCase)
 }{
 	{"a round reports its keys, and stores its versions as changes", roundCommits},
-	{"a round needs cluster version 5 and the current epoch", roundNeedsEpoch},
+	{"a round needs the current epoch", roundNeedsEpoch},
 	{"a malformed round has no effect", malformedRounds},
 	{"a transaction gets no promise for a key that others use", roundRefused},
 	{"a transaction passes its own claim, and its accept ends that", roundHasItsTurn},
@@ -201,11 +201,6 @@ func roundNeedsEpoch(c *replicaCase) {
 	c.open()
 	r := transaction(now(), "a")
 	r.writes(0, "v")
-	for _, kind := range []coord.CallKind{coord.CallPrepareKeys, coord.CallAcceptKeys, coord.CallReleaseKeys} {
-		early := r.call(kind)
-		early.Epoch = coord.ClusterVersion5.FirstEpoch() - 1
-		c.rejected(c.do(early))
-	}
 
 	// Whoever has seen no promise at an epoch knows that no round of an earlier epoch can get one.
 	_, err := c.r.OpenPromises(c.t.Context(), coord.PromisesRequest{Epoch: roundEpoch() + 1})

@@ -108,10 +108,10 @@ func (*memory) Close() error { return nil }
 // startOnMemory starts an engine in real time. The harness would add allocations and latency.
 func startOnMemory(tb testing.TB) *engine.Coordinator {
 	tb.Helper()
-	return startOnMemoryAt(tb, coord.NewestClusterVersion)
+	return startOnMemoryFor(tb, coord.PathOneRound)
 }
 
-func startOnMemoryAt(tb testing.TB, version coord.ClusterVersion) *engine.Coordinator {
+func startOnMemoryFor(tb testing.TB, path coord.CommitPath) *engine.Coordinator {
 	tb.Helper()
 	ctx := tb.Context()
 	metadata, err := sqlite.Open(ctx, sqlite.Options{Path: filepath.Join(tb.TempDir(), "m.db")})
@@ -127,7 +127,7 @@ func startOnMemoryAt(tb testing.TB, version coord.ClusterVersion) *engine.Coordi
 		Identity: identity, Metadata: metadata, Idempotency: struct{ coord.Idempotency }{}, // no request has a key
 		IdempotencyPlaces: engine.IdempotencyPlaces{IdempotencyPlace: coord.ClusterStore},
 		Connect:           func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
-		Supports:          coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: version},
+		AlwaysLock:        path == coord.PathForced,
 	})
 	must.Succeed(tb, err)
 	tb.Cleanup(func() { must.Succeed(tb, e.Close(context.Background())) })
@@ -345,25 +345,23 @@ func swap(e *engine.Coordinator, a, b string) error {
 
 // transactionAllocations are the budgets of a lone transaction on two keys. They include the request, and the replicas'
 // copies. With locks, they also include the unlocks, and the opening of the record for the next transaction.
-var transactionAllocations = map[coord.CommitPath]float64{coord.PathOneRound: 85, coord.PathUpgrade: 225}
+var transactionAllocations = map[coord.CommitPath]float64{coord.PathOneRound: 85, coord.PathForced: 225}
 
 func TestTxn_AllocationBudget(t *testing.T) {
 	if race.Enabled {
 		t.Log("the race detector allocates; the budget is checked without it")
 		return
 	}
-	for path, version := range map[coord.CommitPath]coord.ClusterVersion{
-		coord.PathOneRound: coord.NewestClusterVersion, coord.PathUpgrade: coord.ClusterVersion4,
-	} {
+	for path, budget := range transactionAllocations {
 		t.Run(path.String(), func(t *testing.T) {
 			const runs = 2000
-			e := startOnMemoryAt(t, version)
+			e := startOnMemoryFor(t, path)
 			put(t, e, "a", "1", coord.Quorum)
 			put(t, e, "b", "2", coord.Quorum)
 
 			allocations := testing.AllocsPerRun(runs, func() { must.Succeed(t, swap(e, "a", "b")) })
 			t.Logf("%.0f allocations per transaction", allocations)
-			if budget := transactionAllocations[path]; allocations > budget {
+			if allocations > budget {
 				t.Errorf("%.0f allocations per transaction; the budget is %.0f", allocations, budget)
 			}
 			if taken := e.Counters().Transactions.Paths[path]; taken < runs {

@@ -78,6 +78,8 @@ type Options struct {
 
 	// CheckInvariants adds the checks that cost too much outside of tests. The cheap ones always run.
 	CheckInvariants bool
+	// AlwaysLock makes transactions take locks even if they could commit in one round. It serves the tests of locks.
+	AlwaysLock bool
 
 	Wall   func() time.Time // The default is time.Now.
 	Events coord.Events

@@ -250,7 +250,7 @@ Existing data stays where it is until the zones are applied.
 
 The same migration regroups the nodes, also in a cluster without zones: three
 nodes then hold the same keys. That can copy most of the data, so run -plan
-first. Groups need cluster version 5 (coordinator upgrade finish).`,
+first.`,
 		Flags: g.conn.flags("", planFlag(&g.plan),
 			boolFlag(&g.apply, "apply", "apply all recorded zones and regroup, in one migration")),
 		Action: func(ctx context.Context, _ *cli.Command) error {

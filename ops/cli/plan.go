@@ -46,10 +46,6 @@ func plansGroups(plan *pb.PlanNodeChangeResponse) bool {
 
 // regroupingNote says what "node zones -apply" would do to the groups.
 func regroupingNote(plan *pb.PlanNodeChangeResponse) string {
-	if !plansGroups(plan) {
-		return "The nodes can form groups only after: coordinator upgrade finish. " +
-			"If you apply zones before that, a later regrouping copies the data again."
-	}
 	changed := 0
 	for _, n := range plan.GetNodes() {
 		if n.GetGroupBefore() != n.GetGroupAfter() {

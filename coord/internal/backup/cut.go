@@ -208,9 +208,6 @@ func (c *cut) ping(ctx context.Context) time.Duration {
 // pausePromises lets the multi-key promises run out on the nodes that have responded to the ping, because a node with
 // a promise takes no snapshot. Writes go on meanwhile, and transactions take locks until the hold is over.
 func (c *cut) pausePromises(ctx context.Context, promises Promises, hold time.Duration) {
-	if c.view.Topology.ClusterVersion() < coord.ClusterVersion5 {
-		return
-	}
 	nodes := cluster.Succeeded(c.asked, c.errs)
 	for n, err := range promises.Pause(ctx, c.view, nodes, c.covers, hold) {
 		// Any other failure may pass, and the hold finds out.

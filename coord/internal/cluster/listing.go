@@ -172,7 +172,7 @@ func (r *pageRequest) askForItems(ctx context.Context, p *Peer) (coord.ScanPage,
 func (r *pageRequest) askForDigest(ctx context.Context, p *Peer) (coord.ScanPage, error) {
 	req := r.share
 	req.Digest = true
-	req.ValueFilter = coord.NoValues // A node of release 0.4.0 sends its items instead.
+	req.ValueFilter = coord.NoValues
 	began := time.Now()
 	page, err := r.Ask(p, ctx, req)
 	r.notePage(p, began, err)

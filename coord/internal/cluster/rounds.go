@@ -21,8 +21,6 @@ func (v *View) ReplicaSetOf(token ring.Token, rf int) (set ReplicaSet) {
 // coord.PathOneRound.
 func (v *View) RoundObstacle(rf int) coord.CommitPath {
 	switch {
-	case v.Topology.ClusterVersion() < coord.ClusterVersion5:
-		return coord.PathUpgrade // An older node ignores the promises, and an older coordinator copies single versions.
 	case v.Migration != nil || v.Topology.DrainsPromises():
 		return coord.PathMigration
 	case rf%2 == 0 || rf > len(v.Members):

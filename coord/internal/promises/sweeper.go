@@ -48,9 +48,6 @@ func (s *Sweeper) Run(ctx context.Context) {
 // sweep recovers the overdue promises of the members that respond.
 func (s *Sweeper) sweep(ctx context.Context) error {
 	v := s.cluster.View()
-	if v.Topology.ClusterVersion() < coord.ClusterVersion5 {
-		return nil
-	}
 
 	// Without the metadata store, nobody is elected. The calls must then not grow with the square of the cluster.
 	peers := v.Members

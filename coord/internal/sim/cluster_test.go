@@ -107,10 +107,7 @@ func newSim(seed uint64, operations int, direct func(*swarm, dice)) *sim {
 	s.records = simIdempotency{
 		&s.world, map[coord.IdempotentRequest]simRecord{}, w.recordLifetime, direct == nil && seed%2 == 1,
 	}
-	s.firstEpoch = 1
-	if w.transactions > 0 || w.groups {
-		s.firstEpoch = coord.ClusterVersion5.FirstEpoch()
-	}
+	s.firstEpoch = coord.NewestClusterVersion.FirstEpoch()
 	t := coord.Topology{Version: 1, Epoch: s.firstEpoch}
 	for i := range w.nodes {
 		id := "n" + strconv.Itoa(i+1)

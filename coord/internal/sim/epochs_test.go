@@ -144,9 +144,9 @@ func (s *sim) moveZones() {
 	s.beginChange(coord.Migration{Kind: coord.MigrationZones})
 }
 
-// beginChange begins the first epoch of a change.
+// beginChange begins the first epoch of a change. A run without transactions has no promises to drain.
 func (s *sim) beginChange(m coord.Migration) {
-	if t := &s.metadata.topology; topology.NeedsDrain(t) {
+	if t := &s.metadata.topology; s.swarm.transactions > 0 && topology.NeedsDrain(t) {
 		s.awaitsDrain = &m
 		s.setTopology(topology.Drain(t), nil)
 		return
@@ -206,9 +206,9 @@ func (s *sim) beginJointEpoch(m coord.Migration) {
 			}
 		}
 	}
-	if from := s.metadata.topology.PromisesFrom; from != 0 {
+	if s.swarm.transactions > 0 {
 		for _, n := range s.nodes {
-			n.learnOfMigration(from)
+			n.learnOfMigration(s.metadata.topology.PromisesFrom)
 		}
 	}
 }

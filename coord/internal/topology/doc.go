@@ -11,7 +11,7 @@
 // the joint epoch 5, in which operations need quorums of both rings, and then
 // epoch 6 with the new ring alone. The two steps are those of joint consensus
 // (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 4.3).
-// From cluster version 5 on, a draining epoch precedes them (see Drain).
+// A draining epoch precedes them (see Drain).
 //
 // The command "make test PART=topology" tests this package.
 package topology

@@ -3,7 +3,7 @@ package topology
 import "github.com/pairdb/coordinator/coord"
 
 // A multi-key round is safe only while its keys keep their replicas, and Begin makes all earlier promises void.
-// So from cluster version 5 on, a migration takes three epochs:
+// So a migration takes three epochs:
 //
 //	epoch 5  draining, on the old ring: transactions take locks, and the earlier promises end or are recovered
 //	epoch 6  joint, once nodes that include a member of every quorum have reported no promise in epoch 5
@@ -21,7 +21,7 @@ func NeedsDrain(t *coord.Topology) bool { return FactorNeedsDrain(t, leastSplitF
 
 // FactorNeedsDrain reports whether the keys with a replication factor can have undecided multi-key rounds.
 func FactorNeedsDrain(t *coord.Topology, rf int) bool {
-	return t.ClusterVersion() >= coord.ClusterVersion5 && rf%2 == 1 && leastSplitFactor <= rf && rf <= t.Members()
+	return rf%2 == 1 && leastSplitFactor <= rf && rf <= t.Members()
 }
 
 // Drain returns t in a new, draining epoch. No migration may be in progress.

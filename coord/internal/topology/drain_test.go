@@ -9,9 +9,9 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// queuedAt returns a topology of a cluster version with the pending migration m.
-func queuedAt(t *testing.T, version coord.ClusterVersion, m coord.Migration, ids ...string) coord.Topology {
-	founded := Founded(topologyOf(ids...), version)
+// withPending returns a topology with the pending migration m.
+func withPending(t *testing.T, m coord.Migration, ids ...string) coord.Topology {
+	founded := Founded(topologyOf(ids...), coord.NewestClusterVersion)
 	return must.Value(Queue(&founded, m))(t)
 }
 
@@ -21,7 +21,7 @@ func checkStepTo(t *coord.Topology, next coord.Topology) error {
 
 func TestMigrationBeginsOnlyInADrainingEpoch(t *testing.T) {
 	removal := coord.Migration{ID: "m", Kind: coord.MigrationRemove, Node: "a", Force: true}
-	queued := queuedAt(t, coord.ClusterVersion5, removal, "a", "b", "c")
+	queued := withPending(t, removal, "a", "b", "c")
 	draining := Drain(&queued)
 	must.Succeed(t, checkStepTo(&queued, draining))
 
@@ -29,27 +29,25 @@ func TestMigrationBeginsOnlyInADrainingEpoch(t *testing.T) {
 		from coord.Topology
 		want error
 	}{
-		"draining":          {draining, nil},
-		"without a drain":   {queued, coord.ErrInvariant},
-		"after its end":     {EndDrain(&draining), coord.ErrInvariant},
-		"reissued":          {Reissued(&draining, 0), coord.ErrInvariant},
-		"accepted loss":     {AcceptLoss(&queued, "m"), nil},
-		"two members":       {queuedAt(t, coord.ClusterVersion5, removal, "a", "b"), nil},
-		"cluster version 4": {queuedAt(t, coord.ClusterVersion4, removal, "a", "b", "c"), nil},
+		"draining":        {draining, nil},
+		"without a drain": {queued, coord.ErrInvariant},
+		"after its end":   {EndDrain(&draining), coord.ErrInvariant},
+		"reissued":        {Reissued(&draining, 0), coord.ErrInvariant},
+		"accepted loss":   {AcceptLoss(&queued, "m"), nil},
+		"two members":     {withPending(t, removal, "a", "b"), nil},
 	} {
 		joint := must.Value(Begin(&c.from, "m", time.Time{}))(t)
 		if err := checkStepTo(&c.from, joint); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
-		voids := joint.PromisesFrom == joint.Epoch
-		if voids != (joint.ClusterVersion() >= coord.ClusterVersion5) || joint.DrainsPromises() {
+		if joint.PromisesFrom != joint.Epoch || joint.DrainsPromises() {
 			t.Errorf("%s: the joint topology is %+v", name, joint)
 		}
 	}
 }
 
 func TestAnEpochDrainsFromItsBeginningToItsEnd(t *testing.T) {
-	before := Founded(topologyOf("a", "b", "c"), coord.ClusterVersion5)
+	before := Founded(topologyOf("a", "b", "c"), coord.NewestClusterVersion)
 	draining := Drain(&before)
 	ended := NextVersion(&draining)
 	ended.DrainEpoch = 0
@@ -63,7 +61,7 @@ func TestAnEpochDrainsFromItsBeginningToItsEnd(t *testing.T) {
 
 func TestResizedPassesTheDrainingEpoch(t *testing.T) {
 	resize := coord.Migration{ID: "m", Kind: coord.MigrationResize, Tenant: "t", Keyspace: "t", From: 3, To: 1}
-	queued := queuedAt(t, coord.ClusterVersion5, resize, "a", "b", "c")
+	queued := withPending(t, resize, "a", "b", "c")
 	draining := Drain(&queued)
 	joint := must.Value(Begin(&draining, "m", time.Unix(1, 0)))(t)
 	done, _, err := Finish(&joint, time.Unix(2, 0))

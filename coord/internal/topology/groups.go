@@ -12,10 +12,6 @@ import (
 // groupSize is the most nodes that share their tokens. A tenant with more replicas spans several groups.
 const groupSize = coord.UsualReplicationFactor
 
-// allowsGroups reports whether the cluster version allows groups. An older process would drop StorageNode.Group, and
-// compute another ring.
-func allowsGroups(t *coord.Topology) bool { return t.ClusterVersion() >= coord.ClusterVersion5 }
-
 // grouping maps the name of each group to its members.
 type grouping map[string][]ring.Node
 
@@ -62,7 +58,7 @@ func byHost(t *coord.Topology, nodes []ring.Node) []ring.Node {
 func groupOfJoining(t *coord.Topology, joining *coord.StorageNode) string {
 	nodes := t.RingNodes()
 	present := groupsOf(nodes)
-	if !allowsGroups(t) || present[""] != nil {
+	if present[""] != nil {
 		return ""
 	}
 
@@ -86,8 +82,6 @@ func checkGroups(t *coord.Topology) error {
 		switch {
 		case name == "" && len(present) > 1:
 			return coord.Invariant("node %s has no group in topology %d, but others have", group[0].ID, t.Version)
-		case name != "" && !allowsGroups(t):
-			return coord.Invariant("topology %d has groups at cluster version %d", t.Version, t.ClusterVersion())
 		case name != "" && len(group) > groupSize:
 			return coord.Invariant("%s has %d members in topology %d", name, len(group), t.Version)
 		}
@@ -103,11 +97,7 @@ func RegroupingHelps(t *coord.Topology) bool {
 
 // regrouped returns the group of each member, by node id, after the recorded zones have been applied. Fuller groups
 // keep their members and take those of smaller ones, so that little data moves. Regrouping the result changes nothing.
-// Before cluster version 5, the result is nil.
 func regrouped(t *coord.Topology) map[string]string {
-	if !allowsGroups(t) {
-		return nil
-	}
 	nodes := t.RingNodes()
 	for i := range nodes {
 		nodes[i].Zone = t.Node(nodes[i].ID).Zone

@@ -22,7 +22,7 @@ func member(text string) coord.StorageNode {
 }
 
 func clusterOf(text string) coord.Topology {
-	t := Founded(NextVersion(&coord.Topology{}), coord.ClusterVersion5)
+	t := Founded(NextVersion(&coord.Topology{}), coord.NewestClusterVersion)
 	for group := range strings.FieldsSeq(text) {
 		number, members, _ := strings.Cut(group, ":")
 		for m := range strings.SplitSeq(members, ",") {
@@ -178,19 +178,15 @@ func TestRegroupingHelpsOnlyOnceAndNotAfterJoins(t *testing.T) {
 	}
 }
 
-func TestGroupsNeedClusterVersion5(t *testing.T) {
-	if got := groupsText(Founded(topologyOf("a"), coord.ClusterVersion5)); got != "1:a" {
+func TestNewClusterHasGroups(t *testing.T) {
+	if got := groupsText(topologyOf("a")); got != "1:a" {
 		t.Errorf("a new cluster is %q", got)
 	}
+}
 
-	old := Founded(topologyOf("a"), coord.ClusterVersion4)
-	old = migrated(t, old, addition("b"))
-	old = migrated(t, old, coord.Migration{Kind: coord.MigrationZones})
-	if got := groupsText(old); got != ":a,b" || RegroupingHelps(&old) {
-		t.Errorf("a cluster of version 4 is %q; regrouping helps: %t", got, RegroupingHelps(&old))
-	}
-
-	upgraded := must.Value(Upgraded(&old, coord.ClusterVersion5))(t)
+func TestUpgradeFormsNoGroups(t *testing.T) {
+	old := clusterOf(":a,b")
+	upgraded := must.Value(Upgraded(&old, old.ClusterVersion()+1))(t)
 	if got := groupsText(upgraded); got != ":a,b" || !RegroupingHelps(&upgraded) {
 		t.Errorf("an upgraded cluster is %q; regrouping helps: %t", got, RegroupingHelps(&upgraded))
 	}
@@ -210,9 +206,7 @@ func TestGroupsDecideQuorums(t *testing.T) {
 }
 
 func TestInvalidGroupsAreNoStep(t *testing.T) {
-	tooOld := clusterOf("1:a")
-	tooOld.Epoch = coord.ClusterVersion4.FirstEpoch()
-	for _, next := range []coord.Topology{clusterOf("1:a,b,c,d"), clusterOf("1:a :b"), tooOld} {
+	for _, next := range []coord.Topology{clusterOf("1:a,b,c,d"), clusterOf("1:a :b")} {
 		err := CheckStep(&coord.Topology{}, &coord.TopologyStep{Next: next})
 		if !errors.Is(err, coord.ErrInvariant) {
 			t.Errorf("%q at epoch %d: %v", groupsText(next), next.Epoch, err)

@@ -82,9 +82,7 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	m.StartedAt = now
 	m.PausedFor = ""
 	m.Drained = t.DrainsPromises()
-	if t.ClusterVersion() >= coord.ClusterVersion5 {
-		next.PromisesFrom = next.Epoch
-	}
+	next.PromisesFrom = next.Epoch
 
 	switch n := next.Node(m.Node); m.Kind {
 	case coord.MigrationAdd:

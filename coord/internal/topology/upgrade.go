@@ -3,7 +3,6 @@ package topology
 import (
 	"crypto/rand"
 	"fmt"
-	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -13,13 +12,6 @@ import (
 func Founded(first coord.Topology, version coord.ClusterVersion) coord.Topology {
 	first.Epoch += version.FirstEpoch()
 	first.Store = rand.Text()
-
-	// Only now is the cluster version known, on which the group of the first member depends.
-	groups := regrouped(&first)
-	first.Nodes = slices.Clone(first.Nodes)
-	for i := range first.Nodes {
-		first.Nodes[i].Group = groups[first.Nodes[i].ID]
-	}
 	return first
 }
 

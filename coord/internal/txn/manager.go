@@ -51,6 +51,7 @@ type Options struct {
 	DefaultLevel              coord.Level
 	WriteTimeout, ReadTimeout time.Duration
 	CheckInvariants           bool
+	AlwaysLock                bool
 
 	Receipts receipt.Lifetime // Receipts says how long the responses for idempotency keys are kept.
 

@@ -46,9 +46,11 @@ type lane struct {
 
 // chooseLane finds out whether the member can commit in one round, as far as its request shows. Only speed depends
 // on the result, because Store.RunRound checks the keys' replicas again.
-func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant) {
+func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant, alwaysLock bool) {
 	tx.obstacle = v.RoundObstacle(t.ReplicationFactor)
 	switch {
+	case alwaysLock:
+		tx.obstacle = coord.PathForced
 	case tx.obstacle != coord.PathOneRound:
 	case len(tx.Ranges) > 0:
 		tx.obstacle = coord.PathRanges

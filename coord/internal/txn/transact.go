@@ -74,7 +74,7 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 	}
 	tenant := permit.Tenant
 	tx.placeReceipt(tenant.PartitionBy)
-	tx.chooseLane(permit.View, tenant)
+	tx.chooseLane(permit.View, tenant, m.options.AlwaysLock)
 
 	q := m.queues.enter(m, tenant.Keyspace)
 	defer m.queues.leave(q)

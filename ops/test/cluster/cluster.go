@@ -62,10 +62,13 @@ type Config struct {
 	ScrubPeriod time.Duration
 	// Supports are the cluster versions of new storage nodes; default: those of this build.
 	Supports coord.ClusterVersions
-	// BeforeUpgrade makes Run found the cluster with the oldest cluster version, as the previous release did.
+	// BeforeUpgrade makes Run found the cluster with the oldest cluster version, as the previous release did. All
+	// processes support the next version too, even if this build has none, so that FinishUpgrade has work to do.
 	BeforeUpgrade bool
-	// WithoutGroups makes Run finish that upgrade at once. The cluster then has no groups until Regroup.
+	// WithoutGroups makes Run found the cluster without groups, as releases before 0.5.0 did. Regroup forms them.
 	WithoutGroups bool
+	// AlwaysLock gives all coordinators that option, so that no transaction commits in one round.
+	AlwaysLock bool
 	// Latency is the delay of every message, so that none overtakes one of an earlier instant. Without faults, those of
 	// multi-key rounds also keep their order within an instant. Default: random.
 	Latency time.Duration
@@ -123,19 +126,19 @@ func Run(t *testing.T, config Config, scenario func(*Cluster)) {
 func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
 	t.Helper()
 	dir := t.TempDir()
+	if config.BeforeUpgrade {
+		config.Supports = upgradeVersions()
+	}
 	InVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t.Context(), config, runtime.Goexit)
 		var running sync.WaitGroup
 		running.Go(func() { // Fatalf ends this goroutine
 			c.open(dir)
 			if config.BeforeUpgrade || config.WithoutGroups {
-				c.foundWithOldestVersion()
+				c.foundAsEarlierRelease()
 			}
 			for range c.config.Coordinators {
 				c.AddCoordinator(nil)
-			}
-			if config.WithoutGroups && !config.BeforeUpgrade {
-				c.FinishUpgrade()
 			}
 			c.Bootstrap()
 			scenario(c)

@@ -111,6 +111,7 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 		Wall:         co.clock.now,
 		HintLifetime: HintLifetime, IdempotencyTTL: IdempotencyTTL, TombstoneGrace: TombstoneGrace,
 		RepairInterval: RepairInterval, CleanupDelay: time.Second, CheckInvariants: true,
+		AlwaysLock: c.config.AlwaysLock,
 		Events: coord.Events{
 			Background:       func(what string, err error) { c.Logf("%s: %s: %v", co.ID, what, err) },
 			MetadataRestored: func(r coord.Recovery) { c.Logf("%s restores the metadata store: %+v", co.ID, r) },
@@ -119,6 +120,9 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 	}
 	if c.config.ClusterStore {
 		options.Idempotency = nil
+	}
+	if c.config.BeforeUpgrade {
+		options.Supports = upgradeVersions()
 	}
 	if c.config.Stamps {
 		options.TombstoneGrace = 5 * time.Minute

@@ -219,11 +219,10 @@ func TestTopology_NodeKeepsItsGroup(t *testing.T) {
 }
 
 func TestUpgrade_MovesNoKeyUntilTheOperatorRegroups(t *testing.T) {
-	scenario{cluster.Config{Nodes: 6, BeforeUpgrade: true}, func(c *cluster.Cluster) {
+	scenario{cluster.Config{Nodes: 6, BeforeUpgrade: true, WithoutGroups: true}, func(c *cluster.Cluster) {
 		keys := c.Fill("k", 40, "v")
 		c.Converge()
 		before := fmt.Sprint(holders(c))
-		expect(c, "a regrouping before the upgrade", c.Regroup().ID, "")
 
 		c.FinishUpgrade()
 		time.Sleep(cluster.RepairInterval)

@@ -35,8 +35,8 @@ func widen(run *randomRun) {
 	// If the first two nodes share a zone, they also share a group, because no other zone is known yet.
 	run.Zones = [][]string{nil, nil, nil, {"a", "b", "c"}, {"a", "a", "b", "b", "c", "c"}, {"a", "b"}}[choices.IntN(6)]
 
-	run.BeforeUpgrade = choices.IntN(5) < 2
-	if !run.BeforeUpgrade {
+	run.WithoutGroups = choices.IntN(5) < 2
+	if !run.WithoutGroups {
 		run.gaps = choices.IntN(3)
 		run.Nodes += run.gaps
 	}
@@ -60,7 +60,7 @@ func (n *nemesis) beginWide() {
 	n.reached.note(fmt.Sprintf("runs with replication factor %d at first", n.ReplicationFactor), true)
 	n.reached.note("runs with zones", n.Zones != nil)
 	n.reached.note("runs with weights", n.Weights != nil)
-	n.reached.note("runs without groups at first", n.BeforeUpgrade)
+	n.reached.note("runs without groups at first", n.WithoutGroups)
 }
 
 // targets returns the nodes of which one gets the next fault. In a wide cluster, these are mostly the replicas of one
@@ -99,7 +99,7 @@ func (n *nemesis) wantsRegrouping() bool {
 	if c.Engine().Status(c.Context()).RegroupingHelps {
 		return n.aims.IntN(5) > 0
 	}
-	if t := c.Topology(); t.ClusterVersion() < coord.ClusterVersion5 || n.aims.IntN(3) > 0 {
+	if n.aims.IntN(3) > 0 {
 		return false
 	}
 

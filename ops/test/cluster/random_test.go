@@ -134,13 +134,14 @@ func newRandomRun(seed uint64) *randomRun {
 	config.Combined = seed%5 < 2
 	config.Stamps = true
 	config.BeforeUpgrade = upgrades(seed)
+	config.WithoutGroups = upgrades(seed)
 	if seed%11 == 5 { // The nodes rewrite their files all the time.
 		config.Options = func(o *engine.Options) { o.ErasureDeadline = time.Minute }
 	}
 	return &randomRun{Config: config, rounds: 4, fewestNodes: 3, restartsInOutage: seed/2%2 == 1, lateAttempts: true}
 }
 
-// upgrades reports whether a run begins with the previous cluster version, and finishes the upgrade after one round.
+// upgrades reports whether a run begins with the oldest cluster version, and finishes the upgrade after one round.
 // One of its nodes then rebuilds its indexes.
 func upgrades(seed uint64) bool { return seed%7 == 3 }
 
@@ -168,7 +169,6 @@ func randomFaults(run *randomRun, workloads []cluster.Workload) func(*cluster.Cl
 		for round := 0; round < run.rounds || (round < 2*run.rounds && !enough()); round++ {
 			n.pause(time.Second)
 			if round == 1 && run.BeforeUpgrade {
-				expect(c, "commits in one round before the upgrade", c.Commits().Paths[coord.PathOneRound], 0)
 				c.FinishUpgrade()
 				// In a tenant that is one partition, only the replicas of that partition can be given keys.
 				oneOf(n, replicasOf(c, "pad0")...).InterruptRebuild()

@@ -14,10 +14,10 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// withoutGroups describes a cluster that has no groups until it is upgraded and regrouped.
+// withoutGroups describes a cluster that has no groups until it is regrouped.
 func withoutGroups(nodes, replicationFactor int) cluster.Config {
 	return cluster.Config{
-		Nodes: nodes, ReplicationFactor: replicationFactor, BeforeUpgrade: true, Latency: time.Millisecond,
+		Nodes: nodes, ReplicationFactor: replicationFactor, WithoutGroups: true, Latency: time.Millisecond,
 	}
 }
 
@@ -72,7 +72,6 @@ func TestBackup_ChainCrossesARegrouping(t *testing.T) {
 		"most replicas move":     withoutGroups(7, 3),
 	} {
 		t.Run(name, scenario{config, func(c *cluster.Cluster) {
-			c.FinishUpgrade()
 			checkChainAcross(c, func() { regroupAndWait(c) })
 		}}.run)
 	}
@@ -127,7 +126,6 @@ func TestWatch_ResumesAfterARegrouping(t *testing.T) {
 	config.VirtualNodes = 16
 	config.PartitionBy = ring.ByTag
 	scenario{config, func(c *cluster.Cluster) {
-		c.FinishUpgrade()
 		tokens := map[string][]byte{}
 		replicas := map[string][]string{}
 		for i := range 20 {
@@ -151,12 +149,10 @@ func TestWatch_ResumesAfterARegrouping(t *testing.T) {
 
 // The coordinators start from a ring in which most keys have other replicas, and at first no majority can correct it.
 func TestCatalog_MetadataGoesBackAcrossARegrouping(t *testing.T) {
-	for _, moment := range []string{"before the upgrade", "before the regrouping", "during the regrouping"} {
+	for _, moment := range []string{"before the regrouping", "during the regrouping"} {
 		t.Run(moment, scenario{withoutGroups(7, 3), func(c *cluster.Cluster) {
 			c.Fill("k", 40, "old")
-			dumps := map[string]cluster.Dump{"before the upgrade": c.DumpMetadata()}
-			c.FinishUpgrade()
-			dumps["before the regrouping"] = c.DumpMetadata()
+			dumps := map[string]cluster.Dump{"before the regrouping": c.DumpMetadata()}
 			slow := c.Node("n1")
 			slow.Intercept(rejectsWrites{slow.Store()})
 			m := c.Regroup()

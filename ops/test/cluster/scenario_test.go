@@ -25,11 +25,11 @@ func (s scenario) run(t *testing.T) {
 	cluster.Run(t, s.config, s.script)
 }
 
-// runOnBothPaths runs a scenario with transactions also before the upgrade, where none can commit in one round.
+// runOnBothPaths runs a scenario with transactions as in production, and again with locks for all of them.
 func (s scenario) runOnBothPaths(t *testing.T) {
 	t.Parallel()
-	t.Run("upgraded", s.run)
-	s.config.BeforeUpgrade = true
+	t.Run("as in production", s.run)
+	s.config.AlwaysLock = true
 	t.Run("with locks", s.run)
 }
 

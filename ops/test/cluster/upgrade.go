@@ -5,17 +5,30 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 )
 
-// foundWithOldestVersion lets a coordinator of the previous release add the first node, and then stops it.
-func (c *Cluster) foundWithOldestVersion() {
+// upgradeVersions returns the cluster versions before and after FinishUpgrade.
+func upgradeVersions() coord.ClusterVersions {
+	return coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: coord.OldestClusterVersion + 1}
+}
+
+// foundAsEarlierRelease adds the first node as BeforeUpgrade and WithoutGroups ask, and leaves no coordinator running.
+func (c *Cluster) foundAsEarlierRelease() {
 	founder := c.SpareCoordinator("c1")
-	founder.options = func(o *engine.Options) {
-		o.Supports = coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: coord.OldestClusterVersion}
+	if c.config.BeforeUpgrade {
+		founder.options = func(o *engine.Options) { o.Supports.Newest = o.Supports.Oldest }
 	}
 	founder.Start()
-	defer founder.Shutdown()
-
 	_, err := founder.Engine().Members.AddNode(c.ctx, c.Nodes()[0].Registration())
+	founder.Shutdown()
 	c.Must(err)
+
+	if c.config.WithoutGroups {
+		// The only member holds all keys on any ring, so none moves. If it has no group, later members get none.
+		next := c.Topology()
+		next.Version++
+		next.Epoch++
+		next.Nodes[0].Group = ""
+		c.Must(c.Metadata.SetTopology(c.ctx, coord.TopologyStep{Next: next}))
+	}
 }
 
 // FinishUpgrade raises the cluster version. The cluster must have no faults.

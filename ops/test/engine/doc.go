@@ -3,8 +3,8 @@
 //
 //   - Transactions have a scenario for each rule, which delays or loses single calls. Each is also run with the rule
 //     removed. The runs with random faults are in package cluster.
-//   - The files round_* have the scenarios of the commit in one round. All other scenarios take locks, and those
-//     that either_path_test.go lists run a second time, in one round.
+//   - The files round_* have the scenarios of the commit in one round. Those about locks have the option AlwaysLock,
+//     and the others run as in production. either_path_test.go lists those that run both with locks and in one round.
 //   - The files idempotency_* test how a cluster names and changes its idempotency store.
 //   - The files regions_* count the round trips between three regions that each operation waits for, also after the
 //     loss of a region. ops/docs/three-regions.md has the results.

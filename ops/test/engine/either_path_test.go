@@ -97,10 +97,30 @@ var onEitherPath = []string{
 	withStamps + "a counter stays exact through kills, a migration, and clocks a minute apart",
 }
 
+// notAboutLocks are the scenarios that test other rules than those of locks and of a transaction's record.
+var notAboutLocks = slices.Concat(
+	limitScenarios, fullDiskScenarios, claimScenarios, stampScenarios, rangeScenarios, recordScenarios)
+
+// meetingLocks names those of notAboutLocks that need a lock all the same.
+var meetingLocks = []string{
+	"a scan waits for the lock of an absent key",
+	"a scan ends the transaction of a dead coordinator",
+	withStamps + "a late unlock fences the retries",
+}
+
+// pathOnFourNodes forces locks only on a scenario that needs them, or that also runs in one round.
+func (s *scenario) pathOnFourNodes() path {
+	aboutLocks := !slices.ContainsFunc(notAboutLocks, func(other scenario) bool { return other.name == s.name })
+	if aboutLocks || slices.Contains(meetingLocks, s.name) || slices.Contains(onEitherPath, s.name) {
+		return withLocks
+	}
+	return asInProduction
+}
+
 // A scenario that is renamed must not lose one of its paths unnoticed.
 func TestTxn_ScenariosOnEitherPathExist(t *testing.T) {
-	for _, name := range onEitherPath {
-		if !slices.ContainsFunc(scenariosWithLocks, func(s scenario) bool { return s.name == name }) {
+	for _, name := range slices.Concat(onEitherPath, meetingLocks) {
+		if !slices.ContainsFunc(scenariosOnFourNodes, func(s scenario) bool { return s.name == name }) {
 			t.Errorf("no scenario is named %q", name)
 		}
 	}

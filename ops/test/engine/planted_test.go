@@ -30,8 +30,8 @@ func TestPlantedBugs(t *testing.T) {
 			})
 		}
 	}
-	for _, s := range scenariosWithLocks {
-		plant(s, withLocks)
+	for _, s := range scenariosOnFourNodes {
+		plant(s, s.pathOnFourNodes())
 	}
 	for _, s := range scenariosInOneRound {
 		plant(s, inOneRound)

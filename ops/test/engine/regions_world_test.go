@@ -31,13 +31,8 @@ func inRegionsOnBothPaths(t *testing.T, test func(*testing.T, regions)) {
 
 func inRegions(t *testing.T, p path, test func(*testing.T, regions)) {
 	config := cluster.Config{Seed: *seed, Latency: 10 * time.Microsecond, ClusterStore: true}
-	if p == withLocks {
-		config.Options = func(o *engine.Options) {
-			o.Supports = coord.ClusterVersions{Oldest: coord.ClusterVersion4, Newest: coord.ClusterVersion4}
-		}
-	}
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		w := regions{cluster.New(t, config), p}
+		w := regions{cluster.New(t, p.of(config)), p}
 		for _, n := range w.Nodes() {
 			n.Zone = "region-of-" + n.ID
 			w.AddCoordinator(func(o *engine.Options) { o.Zone = n.Zone })

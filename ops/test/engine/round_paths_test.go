@@ -76,15 +76,14 @@ var (
 	largeValue        = longestShortValue + "v"
 )
 
-func TestTxn_RoundsBeginWithTheUpgrade(t *testing.T) {
+func TestTxn_AlwaysLockPreventsRounds(t *testing.T) {
 	t.Parallel()
-	upgrade := scenario{"only x, so that all keys share their replicas", nil, func(w *world) {
-		w.expectPath(w.a, writing(values{"x": "before"}), coord.PathUpgrade)
-		w.FinishUpgrade()
-		w.Refresh()
-		w.expectPath(w.a, writing(values{"x": "after"}), coord.PathOneRound)
+	s := scenario{"only x, so that all keys share their replicas", nil, func(w *world) {
+		rounds := w.a.recordRounds()
+		w.expectPath(w.a, writing(values{"x": "v"}), coord.PathForced)
+		expect(w, "rounds", len(rounds()), 0)
 	}}
-	upgrade.run(t, upgrade.name, withLocks)
+	s.run(t, s.name, withLocks)
 }
 
 // pathScenarios give a transaction each other reason to take locks.

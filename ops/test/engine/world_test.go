@@ -34,7 +34,7 @@ var (
 		appliedScenarios, claimScenarios, panicScenarios, tenantScenarios)
 	chainScenarios = slices.Concat(backupScenarios, pinScenarios)
 
-	scenariosWithLocks = slices.Concat(
+	scenariosOnFourNodes = slices.Concat(
 		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
 	scenariosInOneRound = slices.Concat(
 		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, expiryScenarios, rivalScenarios())
@@ -65,15 +65,17 @@ var longScenarios = []string{
 type path string
 
 const (
-	// withLocks is a cluster that has not finished its upgrade, so that every transaction takes locks.
+	// withLocks is a cluster whose engines have the option AlwaysLock.
 	withLocks path = "with locks"
 	// inOneRound is a cluster of three nodes, in which all keys share their replicas.
 	inOneRound path = "in one round"
+	// asInProduction is a cluster of four nodes, in which each transaction finds its own path.
+	asInProduction path = "as in production"
 )
 
-// of gives the path to a cluster of three nodes.
+// of gives the path to a cluster.
 func (p path) of(config cluster.Config) cluster.Config {
-	config.BeforeUpgrade = p == withLocks
+	config.AlwaysLock = p == withLocks
 	return config
 }
 
@@ -87,11 +89,11 @@ func onBothPaths(t *testing.T, test func(*testing.T, path)) {
 	}
 }
 
-// runScenarios runs scenarios with locks, and those of onEitherPath also in one round.
+// runScenarios runs scenarios on four nodes, and those of onEitherPath also in one round.
 func runScenarios(t *testing.T, scenarios []scenario) {
 	t.Parallel()
 	for _, s := range scenarios {
-		s.run(t, s.name, withLocks)
+		s.run(t, s.name, s.pathOnFourNodes())
 		if slices.Contains(onEitherPath, s.name) {
 			s.run(t, s.name+", "+string(inOneRound), inOneRound)
 		}
@@ -134,8 +136,9 @@ func (s *scenario) try(t *testing.T, p path, seed uint64) error {
 			tapped.install(o)
 		}
 	}}
-	if p == withLocks {
+	if p != inOneRound {
 		config.Nodes = 4 // The keys and the records have different replicas.
+		config.WithoutGroups = p == withLocks
 	}
 	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
 	config.Stamps = strings.HasPrefix(s.name, withStamps)

@@ -20,18 +20,12 @@ func (s *chainSite) formats(m *archive.Manifest) string {
 	return fmt.Sprintf("%d %c", data[len("PairDBbk")], manifest[len(`{"format":`)])
 }
 
-func TestBackup_IndexBeginsWithTheFinishOfTheUpgrade(t *testing.T) {
-	runChainSite(t, cluster.Config{BeforeUpgrade: true}, func(s *chainSite) {
+func TestBackup_RestoreOfATenantReadsOnlyItsParts(t *testing.T) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		s.create(3, "shop")
 		s.add("first", "shop")
-		s.expect("formats of a full backup", s.formats(s.backUp(false)), "3 2")
+		s.expect("formats of a full backup", s.formats(s.backUp(false)), "5 4")
 		s.add("second", "shop")
-		s.expect("formats of a minute backup", s.formats(s.backUp(true)), "4 3")
-
-		s.FinishUpgrade()
-		s.made = nil // The finish forces a full backup.
-		s.expect("formats after the finish", s.formats(s.backUp(false)), "5 4")
-		s.add("third", "shop")
 		s.backUp(true)
 
 		// The tenant is not in the last backup, whose data therefore does not matter.

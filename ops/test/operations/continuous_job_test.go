@@ -140,8 +140,7 @@ func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
 }
 
 func TestBackup_JobContinuesAcrossARegrouping(t *testing.T) {
-	atJobSite(t, cluster.Config{Nodes: 4, BeforeUpgrade: true}, func(s *jobSite) {
-		s.FinishUpgrade()
+	atJobSite(t, cluster.Config{Nodes: 4, WithoutGroups: true}, func(s *jobSite) {
 		ctx, stop := context.WithCancel(s.Context())
 		defer stop()
 		log := make(lines, 100)

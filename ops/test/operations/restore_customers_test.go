@@ -265,19 +265,6 @@ func TestBackup_RestoreKeepsTheLogOfWritesOn(t *testing.T) {
 	})
 }
 
-// Release 0.4.0 refuses a file with an unknown field, and a rollback to it is still possible.
-func TestBackup_OmitsTheLogOfWritesBeforeTheUpgradeIsFinished(t *testing.T) {
-	runChainSite(t, cluster.Config{BeforeUpgrade: true}, func(s *chainSite) {
-		created, err := s.conn.CreateTenant(s.Context(), &pb.CreateTenantRequest{TenantId: "shop", Audit: true})
-		s.Must(err)
-		s.expect("created with audit", created.GetAudit(), "true")
-		file, err := os.ReadFile(s.store.Path(s.backUp(false).DataObject()))
-		s.Must(err)
-		s.expect("field in the file", strings.Contains(string(file), `"audit"`), "false")
-		s.expect("named tenants", namedTenants(s.backUp(true)), "[]")
-	})
-}
-
 func TestBackup_OneFullBackupFollowsAMissedOne(t *testing.T) {
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		var incremental []bool

@@ -54,7 +54,7 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if was.RevokedBefore != 0 {
 			wantRevocations(t, client, was)
 		}
-		if !slices.Contains(unsupportedReleases(), filepath.Base(release)) {
+		if !slices.Contains(releasesBeforeVersion4(), filepath.Base(release)) {
 			wantVersion4(t, client)
 		}
 		if hasVersion5(release) {

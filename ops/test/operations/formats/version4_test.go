@@ -40,7 +40,7 @@ func TestContinuousBackupsAreRestored(t *testing.T) {
 		if harness.ReasonOf(err) != "TENANT_NOT_FOUND" {
 			t.Errorf("the deleted tenant: %v", err)
 		}
-	}, unsupportedReleases()...)
+	}, releasesBeforeVersion4()...)
 }
 
 // wantPartitions checks that the tenants have their rules, and that the rules lead to the stored keys.

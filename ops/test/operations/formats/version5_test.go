@@ -12,7 +12,7 @@ import (
 
 // hasVersion5 reports whether the cluster in a release's directory has at least cluster version 5.
 func hasVersion5(release string) bool {
-	return !slices.Contains(append(unsupportedReleases(), "0.4.0"), filepath.Base(release))
+	return !slices.Contains(append(releasesBeforeVersion4(), "0.4.0"), filepath.Base(release))
 }
 
 // promisedKeys were committed in one round, whose promise is still on two nodes. The value of each key is its name.

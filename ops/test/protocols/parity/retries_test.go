@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -158,18 +157,15 @@ func TestIncrementOverHTTP(t *testing.T) {
 	})
 }
 
+// Without the header, the clients of release 0.5.0 send increments in a form that no other client's retry recognizes.
 func TestResponsesTellTheClusterVersion(t *testing.T) {
-	for _, version := range []coord.ClusterVersion{coord.ClusterVersion4, coord.ClusterVersion5} {
-		cluster.InVirtualTime(t, func(t *testing.T) {
-			supports := coord.ClusterVersions{Oldest: version, Newest: version}
-			options := func(o *engine.Options) { o.Supports = supports }
-			c := newCluster(t, cluster.Config{Supports: supports, Options: options}, 1)
-			web := connectHTTP(newSite(t, c, c.Engine(), settings{}), "").(*httpClient)
-			response := must.Value(web.open(http.MethodGet, pathOf("absent"), ""))(t)
-			response.Body.Close()
-			if got := response.Header.Get("PairDB-Cluster-Version"); got != strconv.Itoa(int(version)) {
-				t.Errorf("the header is %q, want %d", got, version)
-			}
-		})
-	}
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		c := newCluster(t, cluster.Config{}, 1)
+		web := connectHTTP(newSite(t, c, c.Engine(), settings{}), "").(*httpClient)
+		response := must.Value(web.open(http.MethodGet, pathOf("absent"), ""))(t)
+		response.Body.Close()
+		if got := response.Header.Get("PairDB-Cluster-Version"); got != strconv.Itoa(int(coord.NewestClusterVersion)) {
+			t.Errorf("the header is %q, want %d", got, coord.NewestClusterVersion)
+		}
+	})
 }
