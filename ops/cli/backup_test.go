@@ -524,7 +524,7 @@ func TestChainAfterAMissingTenant(t *testing.T) {
 	}
 }
 
-// Until the upgrade is finished, every backup is a full one in the format of release 0.1.0.
+// Without a snapshot, every backup is a full one.
 func TestBackupWithoutASnapshot(t *testing.T) {
 	t.Chdir(t.TempDir())
 	addr := (&snapshots{absent: true}).start(t)
@@ -537,13 +537,6 @@ func TestBackupWithoutASnapshot(t *testing.T) {
 	files, err := os.ReadDir("dir")
 	if err != nil || len(files) != 4 {
 		t.Fatal(files, err)
-	}
-	for _, f := range files {
-		data, err := os.ReadFile("dir/" + f.Name())
-		if err != nil ||
-			(!bytes.HasPrefix(data, []byte("PairDBbk\x02")) && !bytes.HasPrefix(data, []byte(`{"format":1,`))) {
-			t.Errorf("%s begins with %.12q: %v", f.Name(), data, err)
-		}
 	}
 }
 

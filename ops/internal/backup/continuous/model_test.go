@@ -141,7 +141,7 @@ func (c *modelCluster) BeginBackup(
 ) (*pb.BeginBackupResponse, error) {
 	time.Sleep(time.Millisecond)
 	cut := modelMark{time.Now().UnixMilli(), c.epoch.Load(), c.down.Load()}
-	r := &pb.BeginBackupResponse{ClusterId: "a", ClusterVersion: 4, MomentMs: cut.Moment, Migrating: c.migrating.Load()}
+	r := &pb.BeginBackupResponse{ClusterId: "a", MomentMs: cut.Moment, Migrating: c.migrating.Load()}
 	if err := c.fault(ctx); err != nil || !req.Snapshot {
 		return r, err
 	}
@@ -205,7 +205,7 @@ func (c *modelCluster) ListTenants(
 func (c *modelCluster) GetStatus(
 	ctx context.Context, _ *pb.GetStatusRequest, _ ...grpc.CallOption,
 ) (*pb.GetStatusResponse, error) {
-	return &pb.GetStatusResponse{ClusterVersion: 4}, c.fault(ctx)
+	return &pb.GetStatusResponse{}, c.fault(ctx)
 }
 
 func (c *modelCluster) RecordBackup(

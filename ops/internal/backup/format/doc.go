@@ -26,7 +26,7 @@
 // So it does in a sparse file (see Contents.Sparse), whose omitted tenants earlier releases would not restore.
 // The blocks of such a file are those of format 3 or 2, as Contents.Moment decides.
 //
-// With cluster version 5, the header always says 5, and the file has an index. A tenant's blocks are called its part.
+// Since cluster version 5, the header always says 5, and the file has an index. A tenant's blocks are called its part.
 // After the last part come pages, which each list the extents of 128 parts, then the End block, and then a trailer:
 //
 //	trailer    position (8) and checksum (32) of the End block

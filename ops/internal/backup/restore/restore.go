@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/merge"
@@ -93,7 +92,6 @@ type job struct {
 	mu     sync.Mutex
 	result Result // While versions are imported, mu guards the counts in result.
 
-	clusterVersion coord.ClusterVersion // clusterVersion is known once findTargets has run.
 }
 
 func (r *job) String() string {

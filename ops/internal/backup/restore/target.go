@@ -51,7 +51,6 @@ func (r *job) findTargets(ctx context.Context) (targets []*target, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	r.clusterVersion = coord.ClusterVersion(cluster.GetClusterVersion())
 	deletions, err := r.deletions(ctx)
 	if err != nil {
 		return nil, err

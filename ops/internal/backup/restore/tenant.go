@@ -220,11 +220,7 @@ func (r *job) restore(ctx context.Context, tenant *pb.GetTenantResponse, version
 func (r *job) importVersions(
 	ctx context.Context, tenant *pb.GetTenantResponse, versions []*format.Version,
 ) (done *pb.ImportVersionsResponse, err error) {
-	req := &pb.ImportVersionsRequest{TenantId: tenant.GetTenantId(), Versions: versions}
-	// A coordinator of release 0.4.0 refuses the field. Without it, only stillThere notices a successor of the tenant.
-	if r.clusterVersion >= coord.ClusterVersion5 {
-		req.Keyspace = tenant.GetKeyspace()
-	}
+	req := &pb.ImportVersionsRequest{TenantId: tenant.GetTenantId(), Keyspace: tenant.GetKeyspace(), Versions: versions}
 	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
 		done, err = r.conn.ImportVersions(ctx, req)
 		return err

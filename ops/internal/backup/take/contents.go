@@ -34,7 +34,7 @@ func (b *backupJob) pinKeyspaces(ctx context.Context) error {
 	b.listed = make(map[string]*format.Tenant, len(tenants))
 	for _, t := range tenants {
 		pin(t.GetTenantId(), t.GetKeyspace(), format.PartitionByOf(t))
-		b.listed[t.GetTenantId()] = b.settingsOf(t.GetTenantId(), t, t.GetLimits())
+		b.listed[t.GetTenantId()] = settingsOf(t.GetTenantId(), t, t.GetLimits())
 	}
 	return err
 }
@@ -43,10 +43,6 @@ func (b *backupJob) pinKeyspaces(ctx context.Context) error {
 func (b *backupJob) list(ctx context.Context, c *format.Contents) error {
 	if err := b.pinKeyspaces(ctx); err != nil {
 		return err
-	}
-	if b.dropsAudit && !b.neverFull { // A warning in each minute would drown the job's log.
-		b.reporter.Printf("warning: a restore of this backup will not switch on any log of writes, " +
-			"because the upgrade of the cluster is not finished; see: coordinator upgrade status")
 	}
 	c.Tenants = slices.Sorted(maps.Keys(b.keyspaces))
 	c.Partitioned = b.partitioned

@@ -120,8 +120,6 @@ type attempt struct {
 	// keyspaces has the keyspace that each tenant had at the cut, by the tenant's id.
 	keyspaces   map[string]string
 	partitioned bool // partitioned is set if one of the keyspaces has partitions.
-	keepsAudit  bool // keepsAudit is set if no rollback to a release that refuses Tenant.Audit is possible.
-	dropsAudit  bool // dropsAudit is set if a tenant has that setting, and the backup cannot keep it.
 
 	listed  map[string]*format.Tenant // listed has the settings from the last listing of the tenants, by id.
 	changes *pb.BackupChanges         // changes is nil unless the backup may skip tenants.

@@ -52,10 +52,7 @@ func (b *backupJob) baseOf(written *source.File) *archive.Base {
 	c := written.Contents
 	base := &archive.Base{
 		ID: c.ID, CreatedAt: c.CreatedAt, Mark: written.End.Mark, Sparse: c.Sparse, Dropped: c.Deleted,
-	}
-	if c.Indexed {
-		base.IndexSHA256 = written.End.IndexSHA256
-		base.Previous = c.Previous
+		IndexSHA256: written.End.IndexSHA256, Previous: c.Previous,
 	}
 	for _, id := range c.Tenants {
 		if written.Has(id) {

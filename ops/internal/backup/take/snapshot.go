@@ -7,7 +7,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -39,13 +38,9 @@ func (b *backupJob) begin(ctx context.Context) error {
 	}
 	c := &format.Contents{
 		ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant,
-		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss,
-		// Until the upgrade is finished, the previous release must be able to restore the backup.
-		Indexed: coord.ClusterVersion(begun.GetClusterVersion()) >= coord.ClusterVersion5,
+		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss, Indexed: true,
 	}
 	b.contents = c
-	b.keepsAudit = c.Indexed
-	b.dropsAudit = false
 	b.snapshot = begun.GetSnapshot()
 	if len(b.snapshot) > 0 {
 		c.Moment = begun.GetMomentMs()

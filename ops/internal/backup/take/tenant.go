@@ -21,15 +21,14 @@ func (b *backupJob) tenant(ctx context.Context, id string) (*format.Tenant, erro
 		return nil, err
 	}
 	limits, err := remote.Call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
-	return b.settingsOf(id, known, limits.GetSet()), err
+	return settingsOf(id, known, limits.GetSet()), err
 }
 
-func (b *backupJob) settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits) *format.Tenant {
-	b.dropsAudit = b.dropsAudit || (known.GetAudit() && !b.keepsAudit)
+func settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits) *format.Tenant {
 	return &format.Tenant{
 		ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
 		Keyspace: known.GetKeyspace(), Limits: format.LimitsOf(limits), PartitionBy: format.PartitionByOf(known),
-		Audit: known.GetAudit() && b.keepsAudit,
+		Audit: known.GetAudit(),
 	}
 }
 
