@@ -60,10 +60,8 @@ type request interface {
 	send(ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption) error
 }
 
-// shortRequest is a request that is small enough to travel on the shared stream, if the coordinator offers that.
+// shortRequest is a request that is small enough to travel on the shared stream.
 type shortRequest interface {
-	// feature returns the value of stream.PipelineHeader with which a coordinator offers to take the request.
-	feature() string
 	// size returns the encoded size of the request, and memory what the coordinator expects it to need, in bytes.
 	size() int
 	memory() int

@@ -293,8 +293,6 @@ func (r *commitCall) send(
 	return err
 }
 
-func (*commitCall) feature() string { return stream.PipelineTransactions }
-
 func (r *commitCall) size() int { return len(r.encoded) }
 
 func (r *commitCall) memory() int { return stream.TransactionMemory(r.size()) }

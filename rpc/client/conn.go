@@ -36,9 +36,8 @@ const (
 	reopenMax = time.Second
 )
 
-// errNeedsRPC means that the stream cannot carry a call: a value is larger than inlineBytes, the coordinator does
-// not take such requests there, or too many transactions are in flight. The call has had no effect, and the client
-// sends it as a unary RPC.
+// errNeedsRPC means that the stream cannot carry a call: a value is larger than inlineBytes, or too many
+// transactions are in flight. The call has had no effect, and the client sends it as a unary RPC.
 var errNeedsRPC = &Error{Message: "the call needs an RPC of its own"}
 
 // conn is one gRPC connection to a coordinator, with the calls in flight.

@@ -115,26 +115,14 @@ func (f *inFlight) gather(p *pipeline, m *outgoing) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	// A batch may consist of refused calls alone, and the calls behind it must not be left in the queue.
-	for again := true; again; {
-		var refused []uint64
-		f.table.Gather(now, func(id uint64, c *call, left time.Duration) bool {
-			if !p.carries(c) {
-				refused = append(refused, id)
-				return true
-			}
-			if !p.admit(c) {
-				return false
-			}
-			c.sentOn = p
-			m.add(id, c, left)
-			return true
-		})
-		for _, id := range refused {
-			f.table.TakeSent(id).finish(errNeedsRPC)
+	f.table.Gather(now, func(id uint64, c *call, left time.Duration) bool {
+		if !p.admit(c) {
+			return false
 		}
-		again = len(refused) > 0 && m.len() == 0
-	}
+		c.sentOn = p
+		m.add(id, c, left)
+		return true
+	})
 	f.sending = m.len() > 0
 	return m.len() > 0
 }

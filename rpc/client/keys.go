@@ -215,8 +215,6 @@ func (p *keysPage) send(
 	return err
 }
 
-func (*keysPage) feature() string { return stream.PipelineLists }
-
 func (p *keysPage) size() int { return p.message.SizeVT() }
 
 func (p *keysPage) memory() int {

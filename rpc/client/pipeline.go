@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
 
@@ -37,8 +36,6 @@ type pipeline struct {
 	stream grpc.ClientStream
 	cancel context.CancelFunc
 	opened time.Time
-	// features names the short requests that the coordinator takes. The next stream may reach another release.
-	features []string
 
 	// Only the sending goroutine uses the next three fields, except that conn.limit reads due under conn.mu.
 	bytes int       // bytes is an upper bound for the bytes sent.
@@ -50,11 +47,6 @@ type pipeline struct {
 }
 
 func (p *pipeline) aged(now time.Time) bool { return now.Sub(p.opened) >= pipelineAge }
-
-// carries reports whether the stream's coordinator takes a call.
-func (p *pipeline) carries(c *call) bool {
-	return c.short == nil || slices.Contains(p.features, c.short.feature())
-}
 
 // admit counts a call against the stream's limits, or returns false if the stream is too old or too full.
 // Every call fits into a new stream, because a value above inlineBytes gets its own RPC.
@@ -83,8 +75,6 @@ func (cn *conn) open() (*pipeline, *Error) {
 		cancel()
 		return nil, callError(err, false)
 	}
-	headers, _ := s.Header() // The headers have arrived.
-	p.features = headers.Get(stream.PipelineHeader)
 
 	go func() {
 		defer close(p.ended)

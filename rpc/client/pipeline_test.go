@@ -15,7 +15,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
@@ -44,7 +43,6 @@ func (s *strict) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, pb
 		}
 		return nil
 	}
-	_ = stream.SetHeader(metadata.Pairs("pairdb-pipeline", "transact"))
 	_ = stream.Send(new(pb.PipelineResponse))
 	if s.stalled.Load() {
 		<-stream.Context().Done()

@@ -7,10 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
@@ -21,14 +19,6 @@ import (
 // wire counts a client's RPCs for pages of keys and for transactions.
 type wire struct {
 	rpcs atomic.Int64
-	old  atomic.Bool // old makes new streams look like those of release 0.4.0, which offer only single keys.
-}
-
-type withoutHeaders struct{ grpc.ClientStream }
-
-func (s withoutHeaders) Header() (metadata.MD, error) {
-	_, err := s.ClientStream.Header()
-	return metadata.MD{}, err
 }
 
 func (w *wire) intercept(
@@ -38,11 +28,7 @@ func (w *wire) intercept(
 	if method == pb.CoordinatorService_Transact_FullMethodName {
 		w.rpcs.Add(1) // The client waits for this RPC's headers, as for those of a stream.
 	}
-	s, err := open(ctx, desc, cc, method, options...)
-	if w.old.Load() {
-		s = withoutHeaders{s}
-	}
-	return s, err
+	return open(ctx, desc, cc, method, options...)
 }
 
 func (w *wire) count(
@@ -97,16 +83,6 @@ func TestShortListingsNeedNoRPC(t *testing.T) {
 		c.expect(client.ListRequest{Limit: 129}, 1, 1, 1)
 		// These are more than a coordinator takes at once, so the client makes some wait.
 		c.expect(client.ListRequest{Limit: 128, Values: true}, 150, 150, 0)
-	})
-}
-
-func TestShortListingsFollowAnUpgrade(t *testing.T) {
-	withWire(t, func(_ *testing.T, c *watchedClient) {
-		c.old.Store(true)
-		c.expect(client.ListRequest{Limit: 10}, 20, 20, 20)
-		c.old.Store(false)
-		time.Sleep(time.Minute) // The client replaces its stream meanwhile.
-		c.expect(client.ListRequest{Limit: 10}, 20, 20, 0)
 	})
 }
 

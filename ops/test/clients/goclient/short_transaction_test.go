@@ -59,26 +59,6 @@ func TestOnlyLargeTransactionsNeedAnRPC(t *testing.T) {
 	})
 }
 
-func TestShortTransactionsFollowAnUpgrade(t *testing.T) {
-	withWire(t, func(t *testing.T, c *watchedClient) {
-		req := transactionOf(client.Step{Kind: client.StepIncrement, Key: "n", Delta: 1})
-		req.IdempotencyKey = "once"
-		c.old.Store(true)
-		holds(t, c.Client, "n", "")
-		time.Sleep(15 * time.Second) // The stream ages now, so that the receipt outlasts it.
-		commit(t, c.Client, req)
-		c.expectRuns("before the upgrade", 1, 1)
-
-		c.old.Store(false)
-		time.Sleep(10 * time.Second) // The client replaces its stream meanwhile.
-		if repeated := commit(t, c.Client, req); !repeated.Duplicate {
-			t.Error("the stream does not recognize the request of the RPC")
-		}
-		c.expectRuns("after the upgrade", 1, 0)
-		holds(t, c.Client, "n", "1")
-	})
-}
-
 func TestLargeResponseRunsNoTransactionTwice(t *testing.T) {
 	withWire(t, func(t *testing.T, c *watchedClient) {
 		large := strings.Repeat("v", 300<<10)
