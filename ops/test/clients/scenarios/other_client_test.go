@@ -9,7 +9,6 @@ import (
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // namedCalls are calls with the caller's idempotency key. The version stands for that of the key before the call.
@@ -28,11 +27,6 @@ func namedCalls(version string) map[string]drivers.Request {
 
 // A call that every other client and the command line repeat with its idempotency key takes effect once.
 func retryThroughOtherClient(t *testing.T, g *group) {
-	status := must.Value(g.admin.GetUpgradeStatus(t.Context(), &pb.GetUpgradeStatusRequest{}))(t)
-	if status.ClusterVersion < 5 {
-		t.Skip("the program is an earlier release, whose clients do not recognize each other's calls")
-	}
-
 	// All clients use one tenant. None has had a response yet, as after a deploy.
 	shared := g.sessions[0]
 	var clients []*session

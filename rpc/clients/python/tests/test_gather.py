@@ -1,7 +1,6 @@
 """Concurrent calls of AsyncClient share a request."""
 
 import asyncio
-import re
 import socket
 import time
 
@@ -31,10 +30,7 @@ def test_calls_share_a_request(relay: Relay, tenant: str) -> None:
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("version", [b"4", b"5"])
-def test_short_listings_share_a_request_after_the_upgrade(relay: Relay, tenant: str, version: bytes) -> None:
-    relay.responses = lambda data: re.sub(rb"(?i)(cluster-version: )\d", rb"\g<1>" + version, data)
-
+def test_short_listings_share_a_request(relay: Relay, tenant: str) -> None:
     async def main() -> None:
         async with AsyncClient(relay.address, tenant=tenant) as db:
 
@@ -45,7 +41,7 @@ def test_short_listings_share_a_request_after_the_upgrade(relay: Relay, tenant: 
             relay.take(ROUTE)
             listed, stat = await asyncio.gather(values("a"), db.stat("a"))
             assert (listed, stat and stat.size) == ([1], 1)
-            assert relay.take(ROUTE) == ([b"batch/calls"] if version == b"5" else [b"keys"] * 2)
+            assert relay.take(ROUTE) == [b"batch/calls"]
 
             await db.put("large", bytes(300_000))
             assert list(await asyncio.gather(values("a"), values("large"))) == [[1, 300_000], [300_000]]

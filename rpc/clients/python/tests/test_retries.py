@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 import pytest
-from conftest import TESTDATA, Connect, Relay, Serve, failure
+from conftest import TESTDATA, Connect, Relay, Serve
 
 import pairdb
 from pairdb._addresses import Address, ContendedKeys, pick
@@ -26,10 +26,6 @@ WRITES: list[Callable[..., object]] = [
 
 def adding(header: str) -> Callable[[bytes], bytes]:
     return lambda data: re.sub(rb"^HTTP/1.1 .*\r\n", rb"\g<0>%b\r\n" % header.encode(), data)
-
-
-def claiming(version: bytes) -> Callable[[bytes], bytes]:
-    return lambda data: re.sub(rb"(?<=Pairdb-Cluster-)Version: \d+", version, data)
 
 
 def offer_time(relay: Relay, error: float = 0) -> None:
@@ -65,44 +61,11 @@ def test_automatic_key_without_a_stamp_has_a_tag(connect: Connect, relay: Relay)
     assert relay.take(rb'"idempotency_key": ?"[0-9a-f]+([^"]*)"') == [b"{7}", b"{9}", b"", b""]
 
 
-def test_chosen_key_takes_the_route_for_increments_from_version_5(
-    connect: Connect, relay: Relay, cluster: Cluster
-) -> None:
+def test_chosen_key_takes_the_route_for_increments(connect: Connect, relay: Relay, cluster: Cluster) -> None:
     db = connect(relay.address)
-    for version in (b"Unknown: 5", b"Version: 4"):
-        relay.responses = claiming(version)
-        db.increment("n", idempotency_key=version.hex())
-        assert relay.take(ROUTE) == [b"transactions"]
-
-    # The upgrade is finished between two attempts of one call.
-    def lose(_: bytes) -> bytes:
-        relay.responses = bytes
-        raise OSError
-
-    def finish(data: bytes) -> bytes:
-        if b"/transactions" in data:
-            relay.responses, relay.requests = lose, bytes
-        return data
-
-    relay.requests = finish
-    assert db.increment("n", idempotency_key="across") == 3
-    assert relay.take(ROUTE) == [b"transactions"] * 2
-
     cluster.lose_responses(1)
-    assert [connect(relay.address).increment("n", idempotency_key="after"), db.increment("n")] == [4, 5]
+    assert [db.increment("n", idempotency_key="chosen"), db.increment("n")] == [1, 2]
     assert relay.take(ROUTE) == [b"increments", b"increments", b"transactions"]
-
-
-def test_increment_follows_a_return_to_an_older_release(connect: Connect, relay: Relay) -> None:
-    db = connect(relay.address)
-    assert db.increment("n", idempotency_key="before") == 1
-    assert failure(db.increment, "n", min=2, max=1, idempotency_key="invalid").reason == "INVALID_REQUEST"
-    assert relay.take(ROUTE) == [b"increments"] * 2
-
-    relay.requests = lambda data: data.replace(b"/increments", b"/unknown")
-    relay.responses = claiming(b"Unknown: 5")
-    assert [db.increment("n", idempotency_key=name) for name in ("first", "second")] == [2, 3]
-    assert relay.take(ROUTE) == [b"increments", b"transactions", b"transactions"]
 
 
 def test_late_stamp(connect: Connect, relay: Relay) -> None:

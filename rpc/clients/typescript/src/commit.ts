@@ -1,7 +1,7 @@
 import { checked, checkedDeletion } from "./arguments.js";
-import { amend, hasReason, invalid, PairDBError } from "./errors.js";
+import { invalid } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
-import { get, type RangeOptions } from "./keys.js";
+import type { RangeOptions } from "./keys.js";
 import type { Expiry, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
 import type { Entry, EntryBody, Value, Values } from "./value.js";
@@ -123,20 +123,8 @@ export async function commit(transport: Transport, program: Program, options: Wr
 /** Runs one increment. With the caller's idempotency key, it is the request that Go and the command line make. */
 export async function increment(transport: Transport, step: Increment, options: WriteOptions): Promise<bigint> {
   if (options.idempotencyKey) {
-    const due = performance.now() + transport.timeout(options);
-    const rest = () => ({ ...options, timeout: due - performance.now() });
     const { kind: _, ...fields } = encodeStep(transport.values, step);
-    // The form is chosen before the first attempt, because neither form recognizes an attempt in the other.
-    if (await hasIncrements(transport, step.increment, options)) {
-      try {
-        return await incrementAlone(transport, step.increment, fields, rest());
-      } catch (error) {
-        if (!hasReason(error, "INVALID_REQUEST")) throw error;
-        transport.doubtUpgrade(); // The cluster may have been restored with a release that lacks the route.
-        if (error.outcome !== "not_applied" || (await hasIncrements(transport, step.increment, rest()))) throw error;
-      }
-    }
-    options = rest();
+    return incrementAlone(transport, step.increment, fields, options);
   }
 
   // A transaction has a certain outcome even on a busy key.
@@ -150,17 +138,6 @@ function incrementAlone(transport: Transport, key: string, fields: Encoded, opti
   const call = () => ({ op: "increment", increment: fields });
   const request = { path: "increments", body: JSON.stringify(fields), subject: key, contends: [key], call, read };
   return transport.send({ method: "POST", ...request, write: true, guard: transport.guard(options) }, options);
-}
-
-/** Reports whether every coordinator has the route for increments. A no is not remembered, as upgrades finish. */
-async function hasIncrements(transport: Transport, key: string, options: WriteOptions): Promise<boolean> {
-  try {
-    // Any response tells the cluster version.
-    if (!transport.upgraded) await get(transport, key, { ...options, consistency: "one" });
-  } catch (error) {
-    throw error instanceof PairDBError ? amend(error, { outcome: "not_applied" }) : error;
-  }
-  return transport.upgraded;
 }
 
 /**

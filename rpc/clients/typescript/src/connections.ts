@@ -14,19 +14,14 @@ import { Stamps } from "./stamps.js";
 /** An idle connection lasts almost until the coordinator closes it, after 2 minutes. TCP probes it meanwhile. */
 const POOL = { keepAlive: true, keepAliveMsecs: 15_000, timeout: 110_000 };
 
-/** From this cluster version on, every coordinator has the route for increments, and gathers listings. */
-const UPGRADED_VERSION = 5;
-
 type Outgoing = { method: string; headers: Record<string, string>; body: Uint8Array | undefined };
 
 /**
- * Sends single requests, and reads the cluster's time and version from the responses.
+ * Sends single requests, and reads the cluster's time from the responses.
  * `node:http` is cheaper than `fetch`. The package undici is cheaper still, but fails in an ES module bundle.
  */
 export class Connections {
   readonly stamps = new Stamps();
-  /** Whether a response has shown that the cluster has `UPGRADED_VERSION`. */
-  upgraded = false;
   readonly #fetch: ClientOptions["fetch"];
   readonly #agents: { plain: http.Agent; secure: https.Agent } | undefined;
 
@@ -58,7 +53,6 @@ export class Connections {
     const response = await this.#request(to, url, outgoing, scope);
     const { status, header } = response;
     to.hasResponded = true;
-    this.upgraded ||= Number(header("pairdb-cluster-version")) >= UPGRADED_VERSION;
     if (message.stream !== "text/event-stream") this.stamps.observe(Number(header("pairdb-time-ms")), status, sent);
     if (message.stream && status < 300) {
       if (header("content-type")?.startsWith(message.stream)) return response as Reply;

@@ -116,7 +116,7 @@ export async function* list(
     const query = { prefix, start, end, reverse, after, delimiter, ...include, page_size: size, page_token };
     const subject = prefix || start || "";
     // A listing that needs further pages is long or has large values, and a shared request would cut its pages short.
-    const short = transport.upgraded && !page_token && size <= SHORT_PAGE_SIZE;
+    const short = !page_token && size <= SHORT_PAGE_SIZE;
     const call = short ? () => ({ op: "list", ...query }) : undefined;
     const read = readJson<Page>;
     const page: Page = await transport.send({ method: "GET", path: "keys", query, subject, call, read }, options);

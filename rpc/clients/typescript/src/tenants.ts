@@ -25,7 +25,7 @@ export interface CreateTenantOptions extends CallOptions {
   replicationFactor?: number | undefined;
   /** The default is `key`. */
   partitionBy?: PartitionRule | undefined;
-  /** The audit log records the tenant's writes. A coordinator of release 0.4.0 refuses that. */
+  /** The audit log records the tenant's writes. */
   audit?: boolean | undefined;
 }
 

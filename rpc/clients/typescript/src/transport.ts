@@ -98,16 +98,6 @@ export class Transport {
     return this.#pool.turns;
   }
 
-  /** Whether every coordinator is known to have the route for increments, and to gather listings. */
-  get upgraded(): boolean {
-    return this.#pool.connections.upgraded;
-  }
-
-  /** Makes `upgraded` false until the next response shows the cluster's version again. */
-  doubtUpgrade(): void {
-    this.#pool.connections.upgraded = false;
-  }
-
   /** Returns a name for a key that no key of another tenant has. */
   qualify(key: string): string {
     return `${this.#tenant.length}:${this.#tenant}${key}`;

@@ -44,47 +44,11 @@ test("one broken connection leaves a write in doubt, whatever follows", async (t
   assert.equal(await db.increment("n", { idempotencyKey: "i" }), 1n);
 });
 
-test("an increment with the caller's key takes its own route from cluster version 5 on", async () => {
-  let version: string | undefined;
-  let finishes = false;
-  const { client, seen } = proxied(async (pass, { url }) => {
-    const response = await pass();
-    if (finishes && url.endsWith("/transactions")) {
-      [finishes, version] = [false, "5"];
-      throw new Error("the response is lost");
-    }
-    const headers = [...response.headers].filter(([name]) => name !== "pairdb-cluster-version");
-    if (version) headers.push(["pairdb-cluster-version", version]);
-    return new Response(response.body, { status: response.status, headers });
-  });
-  const routes = () => seen.splice(0).flatMap(({ url }) => /\/(transactions|increments)$/.exec(url)?.[1] ?? []);
-
-  for (version of [undefined, "4"]) await client.increment("n", { idempotencyKey: `at ${version}` });
-  assert.deepEqual(routes(), ["transactions", "transactions"]);
-  finishes = true;
-  assert.equal(await client.increment("n", { idempotencyKey: "across" }), 3n);
-  assert.deepEqual(routes(), ["transactions", "transactions"]);
-  assert.deepEqual([await client.increment("n", { idempotencyKey: "after" }), await client.increment("n")], [4n, 5n]);
-  assert.deepEqual(routes(), ["increments", "transactions"]);
-});
-
-test("an increment follows a return to an older release", async () => {
-  let restored = false;
-  const { client, seen } = proxied(async (pass, request) => {
-    if (restored) request.url = request.url.replace("/increments", "/unknown");
-    const response = await pass();
-    const headers = [...response.headers].filter(([name]) => !restored || name !== "pairdb-cluster-version");
-    return new Response(response.body, { status: response.status, headers });
-  });
-  const routes = () => seen.splice(0).flatMap(({ url, body }) => (body ? url.split("/").slice(-1) : []));
-
-  assert.equal(await client.increment("n", { idempotencyKey: "before" }), 1n);
-  await assert.rejects(client.increment("n", { min: 2, max: 1, idempotencyKey: "bad" }), { reason: "INVALID_REQUEST" });
-  assert.deepEqual(routes(), ["increments", "increments"]);
-  restored = true;
-  assert.equal(await client.increment("n", { idempotencyKey: "first" }), 2n);
-  assert.equal(await client.increment("n", { idempotencyKey: "second" }), 3n);
-  assert.deepEqual(routes(), ["unknown", "transactions", "transactions"]);
+test("an increment with the caller's key takes its own route", async () => {
+  const { client, seen } = proxied();
+  assert.deepEqual([await client.increment("n", { idempotencyKey: "chosen" }), await client.increment("n")], [1n, 2n]);
+  const routes = seen.map(({ url }) => url.split("/").at(-1));
+  assert.deepEqual(routes, ["increments", "transactions"]);
 });
 
 test("a stored rejection ends the doubt", async (t) => {

@@ -36,22 +36,11 @@ test("concurrent calls of all kinds share a request, and a lone call has its own
   assert.deepEqual([entry?.text(), sum, seen.map(isShared)], ["1", 1n, [false, true]]);
 });
 
-test("short listings share a request, unless the cluster may have an older coordinator", async () => {
-  let version = "4";
-  const { client, seen } = proxied(async (pass) => {
-    const { body, status, headers } = await pass();
-    return new Response(body, {
-      status,
-      headers: { ...Object.fromEntries(headers), "pairdb-cluster-version": version },
-    });
-  });
-  for (const expected of [[false, false, false], [true]]) {
-    await client.put("a", "1");
-    seen.length = 0;
-    const [keys, stat] = await Promise.all([collect(client.keys({ limit: 10 })), client.stat("a"), client.get("a")]);
-    assert.deepEqual([keys, stat?.size, seen.map(isShared)], [["a"], 1, expected]);
-    version = "5";
-  }
+test("short listings share a request", async () => {
+  await db.put("a", "1");
+  const { client, seen } = proxied();
+  const [keys, stat] = await Promise.all([collect(client.keys({ limit: 10 })), client.stat("a"), client.get("a")]);
+  assert.deepEqual([keys, stat?.size, seen.map(isShared)], [["a"], 1, [true]]);
 });
 
 test("a gathered listing of large values continues alone", async () => {

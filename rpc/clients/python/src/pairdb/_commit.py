@@ -3,15 +3,13 @@
 import re
 from collections.abc import Iterable
 from dataclasses import KW_ONLY, dataclass
-from time import monotonic
 from typing import Any
 
 from ._arguments import check
 from ._codec import Codec, base64, to_json
 from ._entry import Duration, Entry, decode_entry, whole_seconds
-from ._errors import InvalidRequest, PairDBError
+from ._errors import InvalidRequest
 from ._http import Request, Response
-from ._keys import read
 from ._session import Session
 
 
@@ -312,33 +310,13 @@ async def increment(
     if idempotency_key:
         due = session.due(timeout)
         fields = _encode(session.codec, step, Increment)
-        # The form is chosen before the first attempt, because neither form recognizes an attempt in the other.
-        if await _has_increments(session, key, due):
-            try:
-                return await _increment_alone(session, key, fields | {"idempotency_key": idempotency_key}, due)
-            except InvalidRequest as error:
-                # The cluster may have been restored with a release that lacks the route.
-                session.pool.upgraded = False
-                if error.outcome != "not_applied" or await _has_increments(session, key, due):
-                    raise
-        timeout = _time_left(due)
+        return await _increment_alone(session, key, fields | {"idempotency_key": idempotency_key}, due)
 
     # A transaction has a certain outcome even on a busy key.
     done = await commit(session, then=[step], idempotency_key=idempotency_key, idempotent=idempotent, timeout=timeout)
     (number,) = done.results
     assert isinstance(number, Entry)
     return int(number.value)
-
-
-async def _has_increments(session: Session, key: str, due: float) -> bool:
-    """Report whether every coordinator has the route for increments. A no is not remembered, as upgrades finish."""
-    if not session.pool.upgraded:
-        try:
-            await read(session, key, "one", due)  # Any response tells the cluster version.
-        except PairDBError as error:
-            error.outcome = "not_applied"
-            raise
-    return session.pool.upgraded
 
 
 async def _increment_alone(session: Session, key: str, fields: dict[str, object], due: float) -> int:
@@ -350,8 +328,3 @@ async def _increment_alone(session: Session, key: str, fields: dict[str, object]
     body = to_json({name: value for name, value in fields.items() if name != "kind"})
     request = Request("POST", "increments", body=body, writes=True, contends=[key], subject=key)
     return await session.call(request, due, parse)
-
-
-def _time_left(due: float) -> float:
-    """Return a timeout that ends at the time due. It is positive, because 0 would be an invalid argument."""
-    return max(due - monotonic(), 1e-9)

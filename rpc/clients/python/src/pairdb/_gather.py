@@ -165,7 +165,7 @@ def _decode(result: dict[str, Any], shared: Response) -> Response | Alone:
     if result.get("value_omitted"):
         return Alone()
     headers = {header: str(result[name]) for name, header in _HEADERS.items() if result.get(name)}
-    headers |= {name: shared.headers.get(name, "") for name in ("pairdb-time-ms", "pairdb-cluster-version")}
+    headers["pairdb-time-ms"] = shared.headers.get("pairdb-time-ms", "")
     if "error" in result:
         return Response(result["status"], headers, parsed=result["error"])
     parsed = result.get("transaction") or result.get("increment") or result.get("page")

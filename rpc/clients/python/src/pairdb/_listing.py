@@ -176,7 +176,7 @@ async def _list(
         page = {**query, "page_size": int(min(left, size)), "page_token": token}
         request = Request("GET", "keys", page, subject=str(page.get("prefix") or page.get("start") or ""))
         # A listing that needs further pages is long or has large values. A shared request would cut its pages short.
-        request.short_listing = session.pool.upgraded and not token and size <= _SHORT_PAGE_SIZE
+        request.short_listing = not token and size <= _SHORT_PAGE_SIZE
         entries, token = await session.call(request, session.due(timeout), parse)
         for entry in entries:
             yield entry

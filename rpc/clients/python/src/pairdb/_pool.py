@@ -83,8 +83,6 @@ class Pool:
         self.clock = ClusterClock()
         self.comparisons = Comparisons()
         self.contended = ContendedKeys()
-        self.upgraded = False
-        """Whether a response has shown that every coordinator has the route for increments, and gathers listings."""
         self.closed = False
         self._locals: dict[tuple[int, Hashable], Local] = {}
 

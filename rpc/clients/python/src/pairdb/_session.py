@@ -37,7 +37,6 @@ Consistency = Literal["one", "quorum", "all"]
 
 log = logging.getLogger("pairdb")
 
-_UPGRADED_VERSION = 5  # From this cluster version on, every coordinator has increments, and gathers listings.
 _MAX_PATIENCE_SECONDS = 3
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
 
@@ -262,9 +261,6 @@ class Session:
                 wait.observe()
             if not request.streams:
                 self.pool.clock.observe(response.headers.get("pairdb-time-ms", ""), response.status < 300, request.sent)
-            version = response.headers.get("pairdb-cluster-version", "")
-            if version.isdecimal() and int(version) >= _UPGRADED_VERSION:
-                self.pool.upgraded = True
             if "pairdb-follow" in response.headers:
                 self.pool.contended.report(request.tenant, request.contends, response.headers["pairdb-follow"])
             result = await response.read(address, receive)

@@ -66,7 +66,7 @@ async def create_tenant(
 ) -> Tenant:
     """Create a tenant, by default with 3 replicas. `partition_by` says which keys share replicas, and never changes.
 
-    With `audit`, the audit log records the tenant's writes. A coordinator of release 0.4.0 refuses that.
+    With `audit`, the audit log records the tenant's writes.
 
     Raises TenantExists if the id is taken. That includes a retry whose first response was lost, because the client
     cannot tell its own tenant from another's. The outcome is then "in_doubt".
