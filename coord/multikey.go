@@ -132,8 +132,8 @@ const (
 	PathReplication
 	// PathMigration is that of all transactions from shortly before a migration until its end.
 	PathMigration
-	// PathUpgrade is that of all transactions before cluster version 5.
-	PathUpgrade
+	// PathForced is that of all transactions of an engine with the option AlwaysLock.
+	PathForced
 	// PathContention is that of keys which other requests hold or wait for, or which a backup is about to read.
 	PathContention
 	// PathStaleReplica is that of a key whose replicas differ. The lock repairs it.
@@ -150,7 +150,7 @@ const (
 // String returns the name of the path in traces and metrics.
 func (p CommitPath) String() string {
 	return [CommitPaths]string{
-		"one_round", "ranges", "many_keys", "large_value", "replica_sets", "replication_factor", "migration", "upgrade",
+		"one_round", "ranges", "many_keys", "large_value", "replica_sets", "replication_factor", "migration", "forced",
 		"contention", "stale_replica", "clock", "unavailable",
 	}[p]
 }

@@ -97,9 +97,7 @@ func (b *batch) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) 
 			b.read(call)
 		case call.Kind == coord.CallReleaseKeys:
 			// Even a late release spares the keys a recovery.
-			if err := b.release(w, call); err != nil {
-				call.Finish(err)
-			}
+			b.release(w, call)
 		case expired(call, now):
 			call.Finish(errLate)
 		default:

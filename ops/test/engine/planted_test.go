@@ -18,8 +18,8 @@ func TestPlantedBugs(t *testing.T) {
 		test := mutant.Test{Run: func(t *testing.T, seed uint64) error { return s.try(t, p, seed) }}
 		t.Run(s.name, func(t *testing.T) { test.MustFind(t, mutant.Seeds(seeds), s.finds...) })
 	}
-	for _, s := range scenariosWithLocks {
-		plant(s, withLocks)
+	for _, s := range scenariosOnFourNodes {
+		plant(s, s.pathOnFourNodes())
 	}
 	for _, s := range scenariosInOneRound {
 		plant(s, inOneRound)
