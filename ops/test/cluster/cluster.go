@@ -70,7 +70,7 @@ type Config struct {
 	// AlwaysLock gives all coordinators that option, so that no transaction commits in one round.
 	AlwaysLock bool
 	// Latency is the delay of every message, so that none overtakes one of an earlier instant. Without faults, those of
-	// multi-key rounds also keep their order within an instant. Default: random.
+	// writes and rounds also keep their order within an instant. Default: random.
 	Latency time.Duration
 	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
 	ClusterStore bool

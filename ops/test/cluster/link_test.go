@@ -6,11 +6,13 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
 func TestHarness_LinkConformsToReplica(t *testing.T) {
 	connect := func(t *testing.T, n *Node) coord.Replica {
-		n.Restart()
+		must.Succeed(t, n.running.Swap(nil).store.Close()) // The suite reopens after a shutdown, and not a crash.
+		n.Start()
 		l := newLink(newProcess(), newRoute(n.cluster, "c1", n.ID), n, coord.StorageNode{})
 		t.Cleanup(l.close)
 		return l

@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// sequence keeps the messages of multi-key rounds, in one direction of a link, in the order of a real connection if
+// sequence keeps the messages of writes and rounds, in one direction of a link, in the order of a real connection if
 // they are sent at the same instant. Otherwise the scheduler would choose their order, and a network without faults
 // could swap a prepare with its release, but not their responses. That leaves a promise which only a recovery ends.
 //
@@ -23,7 +23,7 @@ type turn struct {
 
 // next returns the turn of a request or a response that is sent now.
 func (s *sequence) next(kind coord.CallKind) *turn {
-	if kind != coord.CallPrepareKeys && kind != coord.CallAcceptKeys && kind != coord.CallReleaseKeys {
+	if kind == coord.CallHead || kind == coord.CallRead {
 		return nil
 	}
 	t := &turn{sent: time.Now(), delivered: make(chan struct{})}
