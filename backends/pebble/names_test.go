@@ -156,7 +156,7 @@ func TestScanByNameFailsIfAKeyMovesAway(t *testing.T) {
 			Kind: coord.CallDrop, Epoch: coord.OldestClusterVersion.FirstEpoch() + 1,
 			Keyspace: "t", Key: last.Key, Version: testVersion(1, nil),
 		})
-	}}, n, coord.Header{}, byName())
+	}}, n, coord.Header{Epoch: coord.OldestClusterVersion.FirstEpoch()}, byName())
 	if !errors.As(err, new(*coord.StaleRingError)) {
 		t.Errorf("got %d keys and error %v, want a stale ring", len(page.Items), err)
 	}

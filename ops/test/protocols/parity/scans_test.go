@@ -211,6 +211,12 @@ func TestScansWithoutAQuorumAreCharged(t *testing.T) {
 		fail := func(context.Context, *coord.ScanPage) error { return coord.ErrReplicaUnavailable }
 		s.countScans(&scanCounts{alter: fail}, s.Nodes()[1:]...)
 		var served scanCounts
+		served.alter = func(_ context.Context, page *coord.ScanPage) error {
+			if page.Digest != 0 { // The node is asked again for its items, and a tenant pays for each name once.
+				served.names.Add(-int64(page.Visited))
+			}
+			return nil
+		}
 		s.countScans(&served, s.Nodes()[0])
 
 		if failed := redisResult(c.do("KEYS", "k*")); failed.reason == "" {

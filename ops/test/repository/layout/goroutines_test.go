@@ -14,7 +14,7 @@ func withoutRecovery() []string {
 	return strings.Fields(strings.Join([]string{
 		// The goroutine only signals, cancels, closes, waits, or lowers a counter.
 		`admission.addUnauthenticated batch.makeRoom batch.wait catalog.discover catalog.exchange cluster.load
-		cluster.Nodes storage.Changes txn.Drain
+		cluster.Nodes txn.Drain
 		entry.UntilDrain grpcapi.admit grpcapi.interceptStream http.hurry leasewait.Keep limit.freeSlot redis.Serve
 		redis.Stop storage.Stop stream.Stop txn.contest txn.whileAlive watch.begin watch.Found watch.run
 		console.serveChanges`,
