@@ -16,7 +16,7 @@ type ClusterVersion uint32
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
 	OldestClusterVersion ClusterVersion = ClusterVersion5
-	NewestClusterVersion ClusterVersion = ClusterVersion5
+	NewestClusterVersion ClusterVersion = ClusterVersion6
 )
 
 // ClusterVersion3 is the cluster version of release 0.3.0.
@@ -30,6 +30,10 @@ const ClusterVersion4 ClusterVersion = 4
 // for increments. With it, a backup has an index, and says whether the log of writes is on. Transactions can commit
 // in one multi-key round, and storage nodes can form groups.
 const ClusterVersion5 ClusterVersion = 5
+
+// ClusterVersion6 is the cluster version of release 0.6.0. With it, a multi-key round carries larger values, and
+// listings skip gaps of dead names.
+const ClusterVersion6 ClusterVersion = 6
 
 const epochsPerVersion = 1_000_000_000
 

@@ -41,7 +41,7 @@ var multiKeyCases = []struct {
 }
 
 // roundEpoch returns the epoch of the rounds in these cases.
-func roundEpoch() uint64 { return coord.ClusterVersion5.FirstEpoch() + 1 }
+func roundEpoch() uint64 { return coord.NewestClusterVersion.FirstEpoch() + 1 }
 
 // round is a multi-key round in the keyspace "t".
 type round struct {

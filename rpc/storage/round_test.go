@@ -17,7 +17,7 @@ import (
 // recoveryCall returns a call of a recovery that changes none of its keys.
 func recoveryCall(kind coord.CallKind, keys int, done coord.Caller) *coord.Call {
 	call := &coord.Call{
-		Kind: kind, Keyspace: "t", Epoch: coord.ClusterVersion5.FirstEpoch(), Version: version(1, nil),
+		Kind: kind, Keyspace: "t", Epoch: coord.NewestClusterVersion.FirstEpoch(), Version: version(1, nil),
 		Round: &coord.Round{Recovers: true}, Caller: done,
 	}
 	for i := range keys {

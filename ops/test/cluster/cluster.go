@@ -62,8 +62,8 @@ type Config struct {
 	ScrubPeriod time.Duration
 	// Supports are the cluster versions of new storage nodes; default: those of this build.
 	Supports coord.ClusterVersions
-	// BeforeUpgrade makes Run found the cluster with the oldest cluster version, as the previous release did. All
-	// processes support the next version too, even if this build has none, so that FinishUpgrade has work to do.
+	// BeforeUpgrade makes Run found the cluster with the oldest cluster version, as the previous release did.
+	// FinishUpgrade raises it to the newest.
 	BeforeUpgrade bool
 	// WithoutGroups makes Run found the cluster without groups, as releases before 0.5.0 did. Regroup forms them.
 	WithoutGroups bool
@@ -127,9 +127,6 @@ func Run(t *testing.T, config Config, scenario func(*Cluster)) {
 func Try(t *testing.T, config Config, scenario func(*Cluster)) (err error) {
 	t.Helper()
 	dir := t.TempDir()
-	if config.BeforeUpgrade {
-		config.Supports = upgradeVersions()
-	}
 	InVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t.Context(), config, runtime.Goexit)
 		var running sync.WaitGroup

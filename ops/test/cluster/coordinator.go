@@ -125,9 +125,6 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 	if c.config.ClusterStore {
 		options.Idempotency = nil
 	}
-	if c.config.BeforeUpgrade {
-		options.Supports = upgradeVersions()
-	}
 	if c.config.Stamps {
 		options.TombstoneGrace = 5 * time.Minute
 	}

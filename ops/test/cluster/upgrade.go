@@ -5,16 +5,12 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 )
 
-// upgradeVersions returns the cluster versions before and after FinishUpgrade.
-func upgradeVersions() coord.ClusterVersions {
-	return coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: coord.OldestClusterVersion + 1}
-}
-
 // foundAsEarlierRelease adds the first node as BeforeUpgrade and WithoutGroups ask, and leaves no coordinator running.
 func (c *Cluster) foundAsEarlierRelease() {
 	founder := c.SpareCoordinator("c1")
 	if c.config.BeforeUpgrade {
-		founder.options = func(o *engine.Options) { o.Supports.Newest = o.Supports.Oldest }
+		earlier := coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: coord.OldestClusterVersion}
+		founder.options = func(o *engine.Options) { o.Supports = earlier }
 	}
 	founder.Start()
 	_, err := founder.Engine().Members.AddNode(c.ctx, c.Nodes()[0].Registration())

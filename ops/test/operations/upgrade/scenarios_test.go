@@ -16,7 +16,7 @@ import (
 )
 
 // A new cluster has the version first. The old build supports only that, and the new one also second.
-const first, second = coord.OldestClusterVersion, coord.OldestClusterVersion + 1
+const first, second = coord.OldestClusterVersion, coord.NewestClusterVersion
 
 var (
 	oldBuild = coord.ClusterVersions{Oldest: first, Newest: first}
