@@ -1,6 +1,7 @@
 package http
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -37,6 +38,13 @@ type message interface {
 
 // decode decodes the body into m, unless a list has more elements than the argument most.
 func (in *MessageInput) decode(m message, most length, unmarshal func([]byte, proto.Message) error) error {
+	// With so few commas, no list can be too long. Package protojson alone would accept some malformed numbers.
+	if bytes.Count(in.RawBody, []byte(",")) < int(most) && json.Valid(in.RawBody) {
+		if err := unmarshal(in.RawBody, m); err == nil {
+			return in.checkTenant(m)
+		}
+	}
+
 	// Count the elements before decoding, because empty elements take far more memory once decoded.
 	var lists struct{ Compare, Then, Otherwise, Items, Keys length }
 	if json.Unmarshal(in.RawBody, &lists) != nil {

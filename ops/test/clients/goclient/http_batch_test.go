@@ -73,6 +73,7 @@ func TestHTTPRejectsBadBatches(t *testing.T) {
 	for body, want := range map[string]string{
 		`{}`:                                   "the batch is empty",
 		`[]`:                                   "not a JSON object",
+		`{"items":[{"ttl_ms":1e}]}`:            "not a JSON object",
 		`{` + items(1001) + `}`:                "1001 elements, want at most 1000",
 		`{` + items(1001) + `,"Items":[]}`:     "1001 elements, want at most 1000",
 		`{"items":[{"key":"k","ttl":1}]}`:      "unknown field",
