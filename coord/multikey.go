@@ -23,11 +23,17 @@ const (
 	LongPromiseHold = 2 * time.Second
 )
 
-// FitsRound reports whether a key of a transaction's multi-key round may have a value of that many bytes, before or
-// after the transaction. The limit keeps a recovery short, which reads and writes all values of the round at once.
-func FitsRound(valueBytes int) bool { return valueBytes <= ShortValueBytes }
+// RoundValueBytes returns the size up to which a multi-key round with that many keys carries each value, at an epoch.
+// The keys share equally what MaxRoundKeys short values need. A transaction must keep to the limit before and after its
+// changes. That keeps a recovery short, which reads and writes all values of the round at once.
+func RoundValueBytes(epoch uint64, keys int) int {
+	if ClusterVersionOf(epoch) < ClusterVersion6 {
+		return ShortValueBytes // A node of 0.5.0 would reject the accept.
+	}
+	return max(MaxRoundKeys*ShortValueBytes/max(keys, 1), ShortValueBytes)
+}
 
-// ErrLargeForRound is how a replica refuses a transaction its promise, if a value of the replica does not FitsRound.
+// ErrLargeForRound is how a replica refuses a transaction its promise, if it holds a value above RoundValueBytes.
 var ErrLargeForRound = fmt.Errorf("%w: a value is too large for a multi-key round", ErrReplicaRejected)
 
 // Round is the argument of CallPrepareKeys and CallAcceptKeys. The calls to all replicas share it, so it is immutable.
@@ -46,7 +52,7 @@ type RoundKey struct {
 	Token ring.Token
 	Key   string
 	// Version is what CallAcceptKeys stores, under the round's ballot. It is zero if the key stays as it is.
-	// Only a recovery has values beyond the limit of FitsRound.
+	// Only a recovery has values above RoundValueBytes.
 	Version Version
 }
 
@@ -54,7 +60,7 @@ type RoundKey struct {
 func (k RoundKey) Compare(x RoundKey) int { return strings.Compare(k.Key, x.Key) }
 
 // KeyReport is what a replica returns for one key of CallPrepareKeys. The fields mean what they mean in the response
-// to CallPrepare.
+// to CallPrepare. But values of up to RoundValueBytes are included, if the replica has the memory and can read them.
 type KeyReport struct {
 	Held      Version
 	Valued    bool
@@ -124,7 +130,7 @@ const (
 	PathRanges
 	// PathManyKeys is that of more than MaxRoundKeys keys.
 	PathManyKeys
-	// PathLargeValue is that of a value beyond the limit of FitsRound, before or after the transaction.
+	// PathLargeValue is that of a value above RoundValueBytes, before or after the transaction.
 	PathLargeValue
 	// PathReplicaSets is that of keys which do not all have the same replicas.
 	PathReplicaSets

@@ -39,6 +39,8 @@ type batch struct {
 	responses  []response             // responses[i] is what waiting[i] receives.
 	inFlight   inFlight
 	round      roundState
+
+	roundValues roundValues
 }
 
 // response is what a call receives once the commit is durable.
@@ -108,6 +110,7 @@ func (b *batch) decideAll(w *writer, calls []*coord.Call, stall *stallDetector) 
 		}
 	}
 	b.prefetcher = prefetcher{}
+	b.roundValues.read(b.records.db, stall)
 
 	if !w.Empty() {
 		b.multiKey.removeEnded(w)

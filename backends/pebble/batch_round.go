@@ -100,7 +100,7 @@ func checkRoundKey(call *coord.Call, k *coord.RoundKey) error {
 		return nil
 	case v.Ballot() != call.Version.Ballot() || !v.Conditional():
 		return errors.New("the version is no proposal under the round's ballot")
-	case !call.Round.Recovers && !coord.FitsRound(len(v.Value)):
+	case !call.Round.Recovers && len(v.Value) > coord.RoundValueBytes(call.Epoch, keysOf(call)):
 		return fmt.Errorf("the value has %d bytes, which is too large for a transaction's round", len(v.Value))
 	}
 	return checkVersion(v)
@@ -136,11 +136,15 @@ func (b *batch) prepareRound(w *writer, call *coord.Call) error {
 		return err
 	}
 
+	limit := coord.RoundValueBytes(call.Epoch, len(keys))
 	reports := make([]coord.KeyReport, len(keys))
 	for i, state := range b.round.states {
 		r := &reports[i]
 		r.Held.Head = state.current.head
 		r.Held.Value, r.Valued = state.shortValue(w)
+		if size := state.current.size; inlineBytes < size && size <= limit {
+			b.roundValues.add(w, state, r)
+		}
 		r.Age = w.now.Clock - state.current.changedAt
 		r.Undecided = keys[i].Undecided
 	}

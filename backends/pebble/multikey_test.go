@@ -321,3 +321,31 @@ func TestLookupsOfARoundRunSideBySide(t *testing.T) {
 		must.Succeed(t, (<-done).Err)
 	})
 }
+
+func TestRoundDoesNotWaitForReadersOfLongValues(t *testing.T) {
+	withGatedNode(t, func(t *testing.T, n *Node, disk *gatedDisk, _ int) {
+		close(disk.pass)
+		mustApply(t, n, "k", testVersion(1, make([]byte, 100_000)))
+		for range maxLongReads {
+			n.records.longReads <- struct{}{}
+		}
+
+		call := do(n, roundCall(coord.CallPrepareKeys, time.Now().UnixNano(), "k"))
+		must.Succeed(t, call.Err)
+		if size := len(call.Reports[0].Held.Value); size != 100_000 {
+			t.Errorf("the report has %d bytes", size)
+		}
+	})
+}
+
+func TestRoundsOfABatchReportLimitedBytes(t *testing.T) {
+	const fitting = 128
+	state := keyState{current: &entry{storedVersion: storedVersion{size: maxReportedBytes / fitting}}}
+	var values roundValues
+	for range 2 * fitting {
+		values.add(nil, state, new(coord.KeyReport))
+	}
+	if len(values.unread) != fitting {
+		t.Errorf("%d values would be read, want %d", len(values.unread), fitting)
+	}
+}

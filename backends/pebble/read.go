@@ -81,7 +81,7 @@ func valueLimitOf(call *coord.Call) int {
 	case coord.CallRead:
 		return cmp.Or(call.MaxValue, maxValueBytes)
 	case coord.CallPrepare, coord.CallPrepareKeys:
-		return coord.ShortValueBytes
+		return coord.ShortValueBytes // A round gets longer values only once it has its promise (see roundValues).
 	}
 	return headOnly
 }

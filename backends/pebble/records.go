@@ -158,7 +158,11 @@ func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
 func (s *records) longValue(r pebble.Reader, key []byte, size int) ([]byte, error) {
 	s.longReads <- struct{}{}
 	defer func() { <-s.longReads }()
+	return readLongValue(r, key, size)
+}
 
+// readLongValue is longValue for a caller that limits its concurrent reads itself.
+func readLongValue(r pebble.Reader, key []byte, size int) ([]byte, error) {
 	key[0] = layout.Value
 	value, err := layout.Get(r, key)
 	if err == nil && len(value) != size {
@@ -215,4 +219,5 @@ func (s *records) retain(call *coord.Call) storedVersion {
 }
 
 // maxLongReads is how many values above inlineBytes are read at once. It limits the memory for their blocks.
+// The committer may read as many again, for multi-key rounds.
 const maxLongReads = 8

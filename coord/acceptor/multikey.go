@@ -170,7 +170,7 @@ func (m *MultiKeyPromises) Prepare(call *coord.Call, keys []Key, now time.Durati
 	if call.Round.Recovers {
 		replaced, err = m.checkRecovery(call, keys, now)
 	} else {
-		err = m.checkTransaction(keys, now)
+		err = m.checkTransaction(call, keys, now)
 	}
 	if err != nil {
 		return err
@@ -204,9 +204,10 @@ func (m *MultiKeyPromises) Prepare(call *coord.Call, keys []Key, now time.Durati
 }
 
 // checkTransaction returns an error unless a transaction may have a promise for the keys.
-func (m *MultiKeyPromises) checkTransaction(keys []Key, now time.Duration) error {
+func (m *MultiKeyPromises) checkTransaction(call *coord.Call, keys []Key, now time.Duration) error {
 	// The coordinator would release such a promise at once. But if it died first, a recovery would move all values.
-	if slices.ContainsFunc(keys, func(k Key) bool { return !coord.FitsRound(k.Size) }) {
+	limit := coord.RoundValueBytes(call.Epoch, len(keys))
+	if slices.ContainsFunc(keys, func(k Key) bool { return k.Size > limit }) {
 		return coord.ErrLargeForRound
 	}
 

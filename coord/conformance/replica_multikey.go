@@ -18,6 +18,9 @@ var multiKeyCases = []struct {
 	run  func(*replicaCase)
 }{
 	{"a round reports its keys, and stores its versions as changes", roundCommits},
+	{"the keys of a round share its bytes equally", roundSharesBytes},
+	{"a round has only short values before cluster version 6", roundBeforeVersion6},
+	{"a round reports the long value of its version, between two writes", roundBetweenWrites},
 	{"a round needs the current epoch", roundNeedsEpoch},
 	{"a malformed round has no effect", malformedRounds},
 	{"a transaction gets no promise for a key that others use", roundRefused},
@@ -156,7 +159,7 @@ func roundCommits(c *replicaCase) {
 	at := now()
 	held := []coord.Version{
 		{},
-		version(at, "c1", strings.Repeat("l", coord.ShortValueBytes+1)),
+		version(at, "c1", strings.Repeat("l", coord.RoundValueBytes(roundEpoch(), 3)+1)),
 		version(at, "c1", strings.Repeat("s", coord.ShortValueBytes)),
 	}
 	c.apply("t", "long", held[1])
@@ -197,6 +200,78 @@ func roundCommits(c *replicaCase) {
 	c.reported("t", logged, "absent", "short")
 }
 
+func roundSharesBytes(c *replicaCase) {
+	c.open()
+	at := now()
+	const half = 128 << 10
+	first := transaction(at, "a", "b")
+	written := []coord.Version{first.writes(0, string(noise(half))), first.writes(1, strings.Repeat("b", half))}
+	c.passes(first, coord.CallAcceptKeys, coord.CallReleaseKeys)
+
+	wider := transaction(at+1, "a", "b", "c")
+	c.wantError("promise a third key", c.do(wider.call(coord.CallPrepareKeys)).Err, coord.ErrLargeForRound)
+	c.wantOpen(0)
+
+	for _, r := range []*round{transaction(at+2, "a", "b"), recovery(at+3, "a", "b")} {
+		for i, got := range c.passes(r, coord.CallPrepareKeys).Reports {
+			if !got.Valued || !bytes.Equal(got.Held.Value, written[i].Value) {
+				c.t.Errorf("report %d: %d bytes, valued %t", i, len(got.Held.Value), got.Valued)
+			}
+		}
+		c.passes(r, coord.CallReleaseKeys)
+	}
+}
+
+func roundBeforeVersion6(c *replicaCase) {
+	c.open()
+	at := now()
+	long := strings.Repeat("l", coord.ShortValueBytes+1)
+	c.apply("t", "k", version(at, "c1", long))
+	r := transaction(at+1, "k")
+	send := func(kind coord.CallKind) *coord.Call {
+		call := r.call(kind)
+		call.Epoch = coord.ClusterVersion6.FirstEpoch() - 1
+		return c.do(call)
+	}
+
+	c.wantError("prepare", send(coord.CallPrepareKeys).Err, coord.ErrLargeForRound)
+	r.writes(0, long)
+	c.rejected(send(coord.CallAcceptKeys))
+	c.passes(r, coord.CallPrepareKeys, coord.CallAcceptKeys)
+}
+
+// The calls may share a commit, or overtake each other. All values have one size, so only their bytes differ.
+func roundBetweenWrites(c *replicaCase) {
+	c.open()
+	valueAt := func(timestamp int64) string { return fmt.Sprintf("%*d", 2*coord.ShortValueBytes, timestamp) }
+	for i, key := range numberedKeys(12) {
+		at := now()
+		c.apply("t", key, version(at, "c1", valueAt(at)))
+		prepare := transaction(at+3, key).call(coord.CallPrepareKeys)
+		repair := func(timestamp int64) *coord.Call {
+			return &coord.Call{
+				Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: "t", Key: key, Token: prepare.Token,
+				Epoch: roundEpoch(), Version: version(timestamp, "c1", valueAt(timestamp)),
+			}
+		}
+		calls := slices.Insert([]*coord.Call{repair(at + 1), repair(at + 2)}, i%3, prepare)
+
+		done := make(responses, len(calls))
+		for _, call := range calls {
+			call.Caller = done
+			c.r.Do(call)
+		}
+		for range calls {
+			if call := <-done; call.Err != nil {
+				c.t.Fatalf("%s: %v", call.Kind, call.Err)
+			}
+		}
+		if got := prepare.Reports[0].Held; string(got.Value) != valueAt(got.Timestamp) {
+			c.t.Errorf("version %d comes with the value %q", got.Timestamp, bytes.TrimSpace(got.Value))
+		}
+	}
+}
+
 func roundNeedsEpoch(c *replicaCase) {
 	c.open()
 	r := transaction(now(), "a")
@@ -232,7 +307,7 @@ func malformedRounds(c *replicaCase) {
 		"a NUL":          func(r *round) { r.Keys[1].Key = "b\x00" },
 		"another ballot": func(r *round) { r.Keys[1].Version.Timestamp++ },
 		"a plain write":  func(r *round) { r.Keys[1].Version.History = nil },
-		"a long value":   func(r *round) { r.writes(1, strings.Repeat("x", coord.ShortValueBytes+1)) },
+		"a long value":   func(r *round) { r.writes(1, strings.Repeat("x", coord.RoundValueBytes(roundEpoch(), 2)+1)) },
 		"a bad version":  func(r *round) { r.Keys[1].Version.Tombstone = true },
 		"too many keys": func(r *round) {
 			r.Keys = append(r.Keys, transaction(0, numberedKeys(coord.MaxRoundKeys-1)...).Keys...)

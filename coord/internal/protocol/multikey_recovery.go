@@ -196,7 +196,8 @@ func (m *MultiKey) proposeFound(now Instant, fx *Effects) {
 		return
 	}
 
-	if large {
+	// Values that have come with the promises need no more time than those of a transaction.
+	if large && m.Transfers() {
 		m.proposeLarge(proposal, now, fx)
 		return
 	}

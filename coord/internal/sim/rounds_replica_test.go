@@ -92,6 +92,9 @@ func (n *simReplica) decideRound(call *simCall) {
 			keys[i] = acceptor.Key{
 				Position: k.position, Held: &held.Head, Size: len(held.Value), Mark: n.lowWaterMark(k),
 			}
+			if keys[i].Size > coord.ShortValueBytes {
+				keys[i].Size = coord.MaxValueBytes // A long value stands for one that no round carries.
+			}
 		}
 		if call.kind == coord.CallPrepareKeys {
 			call.err = n.prepareKeys(call, content, keys)

@@ -31,12 +31,14 @@ type member struct {
 	clientDeadline bool
 	obstacle       coord.CommitPath // obstacle is why the request needs locks, or coord.PathOneRound.
 	lane           lane
+	epoch          uint64 // epoch is that of the view in which the lane was chosen.
 
 	// These fields belong to the queue or the batch that has the member.
 	keys       keySet // keys has the keys to read, and tells which of them to lock.
 	inRanges   keySet // inRanges has the keys that the member has only because a run has found them in a range.
 	undeclared int    // undeclared counts towards coord.MaxUndeclaredKeys.
 	size       int    // size is the total size of the values that were collected for the member.
+	valueBytes int    // valueBytes is the size of the largest value that the member is expected to have.
 	batchLimit int    // batchLimit is the largest number of members that the member's next batch may have.
 	slow       bool   // slow is set if the last run of the function took longer than maxDecideTime.
 	postponed  bool   // postponed is set once a batch has gone on without the member.

@@ -332,6 +332,8 @@ type nextBatch struct {
 	begun bool // begun is set once the batch has a member.
 	lane  lane
 	full  bool // full is set if a member has not fitted into the batch's round.
+
+	valueBytes int // valueBytes is the highest member.valueBytes in the batch's round.
 }
 
 // admit reports whether a member, which nothing else keeps waiting, joins the batch.
@@ -340,17 +342,27 @@ func (n *nextBatch) admit(tx *member) bool {
 	case !n.begun:
 		n.begun = n.mayStart(tx.lane)
 		n.lane = tx.lane
+		n.valueBytes = tx.valueBytes
 		return n.begun
 	case tx.lane == n.lane:
-		fits := !n.lane.oneRound || len(n.keys.keys)+len(tx.keys) <= coord.MaxRoundKeys
-		n.full = n.full || !fits
-		return fits
+		if n.lane.oneRound && !n.fitsRound(tx) {
+			n.full = true
+			return false
+		}
+		n.valueBytes = max(n.valueBytes, tx.valueBytes)
+		return true
 	case n.keys.conflicts(tx):
 		// The users of a hot key gain more from one large batch with locks than from taking turns.
 		n.lane = lane{}
 		return true
 	}
 	return false // A batch with keys on different replicas would need locks.
+}
+
+// fitsRound reports whether the batch's round has room for a member. Each further key lowers the limit for all values.
+func (n *nextBatch) fitsRound(tx *member) bool {
+	keys := len(n.keys.keys) + len(tx.keys)
+	return keys <= coord.MaxRoundKeys && max(n.valueBytes, tx.valueBytes) <= coord.RoundValueBytes(tx.epoch, keys)
 }
 
 // startSoon makes sure that each lane starts one more batch after gatherTrips round trips. The caller holds q.mu.

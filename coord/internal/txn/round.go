@@ -3,6 +3,7 @@ package txn
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -47,6 +48,9 @@ type lane struct {
 // chooseLane finds out whether the member can commit in one round, as far as its request shows. Only speed depends
 // on the result, because Store.RunRound checks the keys' replicas again.
 func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant, alwaysLock bool) {
+	tx.epoch = v.Topology.Epoch
+	tx.valueBytes = min(tx.Prepaid, tx.valueLimitAlone()) // All that the client has sent may be one value.
+
 	tx.obstacle = v.RoundObstacle(t.ReplicationFactor)
 	switch {
 	case alwaysLock:
@@ -56,7 +60,7 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant, alwaysLock bool) 
 		tx.obstacle = coord.PathRanges
 	case len(tx.keys) > coord.MaxRoundKeys:
 		tx.obstacle = coord.PathManyKeys
-	case !coord.FitsRound(tx.Prepaid / max(len(tx.keys), 1)):
+	case tx.Prepaid/max(len(tx.keys), 1) > tx.valueLimitAlone():
 		tx.obstacle = coord.PathLargeValue
 	default:
 		for name := range tx.keys {
@@ -70,6 +74,9 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant, alwaysLock bool) 
 		}
 	}
 }
+
+// valueLimitAlone returns the size that the member's values may have in a round without other members.
+func (tx *member) valueLimitAlone() int { return coord.RoundValueBytes(tx.epoch, len(tx.keys)) }
 
 // roundObstacle returns why a batch that may write must take locks, or else coord.PathOneRound.
 func (b *batch) roundObstacle() coord.CommitPath {
@@ -214,6 +221,11 @@ func (b *batch) handleObstacle(d *decision, result *protocol.MultiKeyResult) err
 		}
 	}
 
+	if result.Obstacle == coord.PathLargeValue && b.worthSplitting() {
+		b.split()
+		return nil
+	}
+
 	r := &b.rounds
 	r.above = result.Above
 	busy := b.key(result.BusyKey)
@@ -234,6 +246,36 @@ func (b *batch) handleObstacle(d *decision, result *protocol.MultiKeyResult) err
 		backoff.Sleep(b.ctx, refusalTrips*b.trip())
 	}
 	return nil
+}
+
+// worthSplitting reports whether the members should try smaller rounds, after a value was too large for their common
+// one. A request does not show the sizes of the values that are stored, or that its function computes.
+func (b *batch) worthSplitting() bool {
+	// A member that returned to the queue again and again could starve, and a batch with claims would lose its turn.
+	if b.claims.keys || slices.ContainsFunc(b.members, func(tx *member) bool { return tx.postponed }) {
+		return false
+	}
+	return slices.ContainsFunc(b.members, b.gainsAlone)
+}
+
+// gainsAlone reports whether a member could have larger values in a round of its own, without waiting for the others.
+func (b *batch) gainsAlone(tx *member) bool {
+	for name := range tx.keys {
+		if k := b.key(name); k != nil && len(k.users) > 1 {
+			return false // The users of a hot key gain more from one batch with locks than from taking turns.
+		}
+	}
+	return len(b.members) > 1 && tx.valueLimitAlone() > coord.RoundValueBytes(tx.epoch, len(b.keys))
+}
+
+// split returns all members to the queue, which gives a round of its own to each one that gainsAlone.
+func (b *batch) split() {
+	for _, tx := range b.members {
+		if b.gainsAlone(tx) {
+			tx.valueBytes = tx.valueLimitAlone()
+		}
+	}
+	b.postpone(everyMember, maxMembers)
 }
 
 // awaitTurn claims the keys after a round was refused for the key busy, which may be nil. The next steps of the batch

@@ -338,11 +338,14 @@ func (c *Cluster) operateJointly(coordinator int, names []string, known Values, 
 		keys = append(keys, names[i])
 	}
 	value := func() string {
-		switch n := c.Rand.IntN(80); {
-		case n < 10:
+		switch n := c.Rand.IntN(160); {
+		case n < 20:
 			return ""
-		case n == 10:
-			return c.uniqueID() + padding // This value needs locks, and a recovery must fetch it.
+		case n < 24:
+			return c.uniqueID() + padding // A round carries this value, which no node caches.
+		case n == 24:
+			// Among three or more keys, this value needs locks, and a recovery must fetch it.
+			return c.uniqueID() + strings.Repeat(padding, 11)
 		}
 		return c.uniqueID()
 	}

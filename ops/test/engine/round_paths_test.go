@@ -75,8 +75,9 @@ func (r unscannable) Ask(ctx context.Context, h coord.Header, req coord.NodeRequ
 }
 
 var (
-	longestShortValue = strings.Repeat("v", coord.ShortValueBytes)
-	largeValue        = longestShortValue + "v"
+	// halfRound is the longest value in a round of two keys.
+	halfRound  = strings.Repeat("v", 128<<10)
+	largeValue = halfRound + "v"
 )
 
 func TestTxn_AlwaysLockPreventsRounds(t *testing.T) {
@@ -119,8 +120,9 @@ var pathScenarios = []scenario{
 		w.expectValues(values{"x": "v"})
 	}},
 	{"a large value needs locks, before and after", nil, func(w *world) {
-		w.expectPath(w.a, writing(values{"x": longestShortValue}), coord.PathOneRound)
-		w.expectPath(w.a, writing(values{"x": longestShortValue, "y": "1"}), coord.PathOneRound)
+		w.expectPath(w.a, writing(values{"z": halfRound + halfRound}), coord.PathOneRound)
+		w.expectPath(w.a, writing(values{"x": halfRound}), coord.PathOneRound)
+		w.expectPath(w.a, writing(values{"x": halfRound, "y": "1"}), coord.PathOneRound)
 		w.expectPath(w.a, writing(values{"x": largeValue, "y": "2"}), coord.PathLargeValue)
 		found := w.expectPath(w.a, writing(values{"x": "short", "y": "3"}), coord.PathLargeValue)
 		expect(w, "the transaction has found both values", maps.Equal(found, values{"x": largeValue, "y": "2"}), true)
@@ -129,8 +131,8 @@ var pathScenarios = []scenario{
 	}},
 	{"a request that brings a large value tries no round", nil, func(w *world) {
 		rounds := w.a.recordRounds()
-		req := writing(values{"x": largeValue})
-		req.Prepaid = len(largeValue)
+		req := writing(values{"x": largeValue, "y": largeValue})
+		req.Prepaid = 2 * len(largeValue)
 		w.expectPath(w.a, req, coord.PathLargeValue)
 		expect(w, "rounds", len(rounds()), 0)
 	}},

@@ -37,7 +37,8 @@ var (
 	scenariosOnFourNodes = slices.Concat(
 		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
 	scenariosInOneRound = slices.Concat(
-		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, expiryScenarios, rivalScenarios())
+		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, expiryScenarios, rivalScenarios(),
+		documentScenarios)
 )
 
 func TestTxn_ScenariosInOneRound(t *testing.T) {

@@ -3,7 +3,6 @@ package operations_test
 import (
 	"context"
 	"errors"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -67,7 +66,8 @@ func TestCatalog_FormerStoreHidesNoTenant(t *testing.T) {
 
 // The store has given the id of a coordinator that is cut off to another coordinator.
 func TestCatalog_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
-	inWorld(t, cluster.Config{Latency: time.Millisecond}, func(w world) {
+	// Only a transaction with locks has a record.
+	inWorld(t, cluster.Config{Latency: time.Millisecond, AlwaysLock: true}, func(w world) {
 		c1 := w.found()
 		c1.Metadata.Set(cluster.Rejected)
 		w.Until("c1 notices the outage", c1.Engine().Cluster.Catalog().Reader().StoreDown)
@@ -78,10 +78,7 @@ func TestCatalog_CoordinatorsWithOneIDShareNoTransactionRecords(t *testing.T) {
 			e := co.Engine()
 			all.Go(func() {
 				for range transactions {
-					// Only a transaction with locks has a record, and large values need locks.
-					large := strings.Repeat("v", coord.ShortValueBytes+1)
-					req := cluster.OnRanges(cluster.Values{co.ID + "x": large, co.ID + "y": large}, nil)
-					req.Prepaid = 2 * len(large)
+					req := cluster.OnRanges(cluster.Values{co.ID + "x": "v", co.ID + "y": "v"}, nil)
 					_, err := e.Transactions.Transact(w.Context(), req)
 					if err != nil {
 						t.Errorf("%s: %v", co.ID, err)

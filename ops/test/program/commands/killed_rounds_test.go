@@ -3,6 +3,7 @@
 package commands
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -85,13 +86,20 @@ func killDuringTransfers(t *testing.T, backups int) {
 // transfer has no idempotency key of its own.
 func (b *bank) transfer(ctx context.Context, from, to int) error {
 	amount := 1 + rand.Int64N(1000)
+	note := []byte("has paid")
+	if from%5 == 0 {
+		note = document(byte(amount))
+	}
 	_, err := b.client.Commit(ctx, client.TransactRequest{Then: []client.Step{
 		{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, from), Delta: -amount},
 		{Kind: client.StepIncrement, Key: fmt.Sprint(harness.Account, to), Delta: amount},
-		{Kind: client.StepWrite, Key: noteOf(fmt.Sprint(harness.Account, from)), Value: []byte("has paid")},
+		{Kind: client.StepWrite, Key: noteOf(fmt.Sprint(harness.Account, from)), Value: note},
 	}})
 	return err
 }
+
+// document returns a note that nearly fills its share of a transfer's round.
+func document(filler byte) []byte { return bytes.Repeat([]byte{filler}, 60_000) }
 
 // noteOf returns a key that transfers write with an account, and whose value does not matter.
 func noteOf(account string) string { return "note/" + account }
