@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -14,8 +13,10 @@ import (
 )
 
 const (
-	// maxConflictBackoff limits the pause before a call tries again after another client has changed a key.
-	maxConflictBackoff = 100 * time.Millisecond
+	// The pause after a conflict grows up to pauseFactor times the failed run, and to the time left divided by
+	// pauseFactor. It may always grow to minPauseLimit.
+	pauseFactor   = 16
+	minPauseLimit = 100 * time.Millisecond
 	// maxTurn is how long a call may keep others waiting, because the call's function or coordinator may be stuck.
 	maxTurn = time.Second
 	// commitSlack is the time before a long deadline in which no commit begins, as the outcome might stay unknown.
@@ -47,6 +48,9 @@ type contender struct {
 	rounds int      // rounds counts the commits that the call has sent.
 	held   []string // held has the keys whose turns the call has got.
 	leave  func()   // leave passes on the turns, and may be called again.
+
+	conflicts int       // conflicts counts how often the call has had to wait for others.
+	runBegan  time.Time // runBegan is the end of the last wait. A pause that counted as a run would feed itself.
 }
 
 // contend begins a call whose context has a deadline. The caller must call leave.
@@ -54,6 +58,7 @@ func (qs *queues) contend(ctx context.Context, tenant string) *contender {
 	due, _ := ctx.Deadline()
 	return &contender{
 		queues: qs, tenant: tenant, due: due, slack: min(time.Until(due)/8, commitSlack), leave: func() {},
+		runBegan: time.Now(),
 	}
 }
 
@@ -69,10 +74,13 @@ func (c *contender) mustQueue(keys []string) bool {
 // await waits for the turns on the keys, or pauses if the call has had these turns: the conflict was then with another
 // client. The result reports whether there is still time to read and commit.
 func (c *contender) await(ctx context.Context, keys []string) bool {
+	defer func() { c.runBegan = time.Now() }()
+	c.conflicts++
 	if !slices.ContainsFunc(keys, func(key string) bool { return !slices.Contains(c.held, key) }) {
-		return backoff.Sleep(ctx, rand.N(backoff.Ceiling(c.rounds, time.Millisecond, maxConflictBackoff))) &&
-			c.hasTime(3)
+		pause := conflictPause(c.conflicts, time.Since(c.runBegan), time.Until(c.due))
+		return backoff.Sleep(ctx, backoff.Jitter(pause)) && c.hasTime(3)
 	}
+
 	c.leave()
 	c.held = slices.Compact(slices.Sorted(slices.Values(keys))) // A common order prevents deadlocks.
 	var releases []func()
@@ -87,6 +95,14 @@ func (c *contender) await(ctx context.Context, keys []string) bool {
 	timer := time.AfterFunc(maxTurn, release)
 	c.leave = func() { timer.Stop(); release() }
 	return c.hasTime(3) && ctx.Err() == nil
+}
+
+// conflictPause returns the pause before jitter, from the duration of the failed run and the time left.
+// A pause much shorter than the runs of all rivals together would only add runs that fail.
+// The pause shrinks towards the deadline, so that the call that has waited longest tries most often.
+func conflictPause(conflicts int, run, left time.Duration) time.Duration {
+	limit := max(minPauseLimit, min(pauseFactor*run, left/pauseFactor))
+	return backoff.Ceiling(conflicts, max(run, time.Millisecond), limit)
 }
 
 // acquire waits for the turn on one key, or for the end of ctx.

@@ -11,6 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/stats"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/client"
 )
@@ -61,6 +64,44 @@ func TestCallsOnAHotKeyTakeTurns(t *testing.T) {
 				e.updates, most, counts)
 		}
 	})
+}
+
+// Each rival has its own client, as a worker process does, so only the pauses keep the rivals apart.
+func TestNoUpdateAmongRivalsMissesItsDeadline(t *testing.T) {
+	withEachAdder(t, func(t *testing.T, e *engine, _ *client.Client, add adder) {
+		const rivals, each = 24, 3
+		var all sync.WaitGroup
+		for range rivals {
+			c := inMemory(t, e, grpc.WithStatsHandler(latency(10*time.Millisecond)))
+			all.Go(func() {
+				for range each {
+					if err := add(t.Context(), c); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		all.Wait()
+
+		holds(t, inMemory(t, e), "hot", fmt.Sprint(rivals*each))
+		// An update takes about 3.4 commits, but 6 with pauses that ignore the duration of a run.
+		if most := 5 * rivals * each; e.updates > most {
+			t.Errorf("%d commits were sent, want at most %d", e.updates, most)
+		}
+	})
+}
+
+// latency delays each message that a client receives.
+type latency time.Duration
+
+func (latency) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (latency) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
+func (latency) HandleConn(context.Context, stats.ConnStats)                       {}
+
+func (l latency) HandleRPC(_ context.Context, event stats.RPCStats) {
+	if _, received := event.(*stats.InPayload); received {
+		time.Sleep(time.Duration(l))
+	}
 }
 
 func TestContentionLeavesNoDoubt(t *testing.T) {

@@ -219,6 +219,7 @@ export class Transactor {
     let endTurn: (() => void) | undefined;
     try {
       for (;;) {
+        const began = performance.now();
         const read = (key: string) => get(this.transport, key, { ...rest(), consistency: "quorum" }).catch(notApplied);
         const ask = (program: Program) => commit(this.transport, program, rest()).catch(notApplied);
         const run = new Run(this.transport.values, read, ask);
@@ -243,8 +244,7 @@ export class Transactor {
         conflicts++;
         if (run.overtaken) overtaken++;
         if (overtaken === MAX_OVERTAKEN) notApplied(rangeTooLarge());
-        if (endTurn)
-          await scope.sleep(backoff(conflicts, 2, 100)); // The conflict was with another client.
+        if (endTurn) await scope.sleep(conflictPause(conflicts, performance.now() - began, scope.left));
         else endTurn = await this.#takeTurn(key, scope).catch(notApplied);
         if (scope.reason) notApplied(scope.reason);
       }
@@ -285,6 +285,16 @@ export class Transactor {
     const timer = setTimeout(end, MAX_TURN);
     return end;
   }
+}
+
+/**
+ * Returns the pause after a conflict with another client, from the duration of the failed run and the time left.
+ * A pause much shorter than the runs of all rivals together would only add runs that fail.
+ * The pause shrinks towards the deadline, so that the call that has waited longest tries most often.
+ */
+function conflictPause(conflicts: number, run: number, left: number): number {
+  const longest = Math.max(100, Math.min(16 * run, left / 16));
+  return backoff(conflicts, Math.max(run, 1), longest);
 }
 
 function unknownSum(key: string): PairDBError {

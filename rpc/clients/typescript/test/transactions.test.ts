@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import type { Item, Transaction } from "../src/index.js";
+import { Scope } from "../src/scope.js";
 import { clocks, cluster } from "./support.js";
 
 const db = cluster.client;
@@ -35,6 +36,38 @@ test("concurrent updates and increments with lost responses each count once", as
   assert.equal(new Set(await Promise.all(calls.flat())).size, 60);
   assert.equal((await db.get("n"))?.bigint(), 60n);
 });
+
+test("no update among 24 rivals fails", async () => {
+  const rivals = Array.from({ length: 24 }, () => cluster.connect({ timeout: 120_000 }));
+  const sums = await Promise.all(rivals.map((rival) => rival.update("n", plusOne)));
+  assert.equal(new Set(sums).size, 24);
+});
+
+for (const { limit, run, timeout, want } of [
+  { limit: "16 runs", run: 50, timeout: 100_000, want: [100, 200, 400, 800, 800] },
+  { limit: "a sixteenth of the time left", run: 1600, timeout: 24_000, want: [1300, 1200, 1100] },
+  { limit: "0.1 s after short runs", run: 4, timeout: 100_000, want: [8, 16, 32, 64, 100] },
+]) {
+  test(`the pause after a conflict grows up to ${limit}`, async (t) => {
+    const move = clocks(t);
+    const pauses: number[] = [];
+    t.mock.method(Math, "random", () => 0);
+    const due = performance.now() + timeout;
+    const sleep = Scope.prototype.sleep;
+    t.mock.method(Scope.prototype, "sleep", async function (this: Scope, delay: number, early?: Promise<void>) {
+      // Background work of other tests sleeps too.
+      if (performance.now() + this.left === due) pauses.push(delay);
+      else await sleep.call(this, delay, early);
+    });
+    async function overtaken() {
+      if (pauses.length < want.length) await db.increment("n");
+      move(run);
+      return 0;
+    }
+    await db.update("n", overtaken, { timeout });
+    assert.deepEqual(pauses, want);
+  });
+}
 
 test("a transaction sees its own changes, and an exception discards them", async () => {
   let leaked: Transaction | undefined;

@@ -210,6 +210,7 @@ async def transact(
     overtaken = 0
     with ExitStack() as turn:
         while True:
+            began = monotonic()
             tx = AsyncTransaction(session, due, idempotent)
             try:
                 result = await function(tx)
@@ -232,9 +233,20 @@ async def transact(
                 if await semaphore.take((monotonic() + last_start) / 2):
                     turn.callback(semaphore.release)
             else:
-                await session.driver.sleep(backoff(conflicts, 0.001, 0.1))
+                now = monotonic()
+                await session.driver.sleep(_conflict_pause(conflicts, now - began, last_start - now))
             if monotonic() >= last_start:
                 raise Contention("others kept changing the keys", "not_applied")
+
+
+def _conflict_pause(conflicts: int, run: float, left: float) -> float:
+    """Return the pause after a conflict with another client, from the duration of the failed run and the time left.
+
+    A pause much shorter than the runs of all rivals together would only add runs that fail.
+    The pause shrinks towards the deadline, so that the call that has waited longest tries most often.
+    """
+    longest = max(0.1, min(16 * run, left / 16))
+    return min(backoff(conflicts, max(run, 0.001), longest), left)
 
 
 def _contended_key(tx: AsyncTransaction) -> str:
