@@ -36,8 +36,10 @@ func source(t *testing.T, name string) string {
 	return path
 }
 
-// Python returns the path of a Python that has the modules: the one in the environment variable, or else python3.
+// Python returns the path of a Python that can import the client and the modules: the one in the environment variable,
+// or else python3.
 func Python(t *testing.T, variable string, modules ...string) string {
+	modules = append([]string{"httptools"}, modules...)
 	path, err := exec.LookPath(cmp.Or(os.Getenv(variable), "python3"))
 	if err == nil {
 		const script = "import sys, importlib.util as u; sys.exit(not all(map(u.find_spec, sys.argv[1].split())))"

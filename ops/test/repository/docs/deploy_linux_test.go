@@ -49,7 +49,7 @@ func firstCommands(t *testing.T) (prepare, start []string) {
 // The hosts get loopback addresses that no other test has, so they can keep the ports that init chooses.
 func deploy(t *testing.T, commands ...[]string) string {
 	need(t, "psql", "--version")
-	need(t, cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"), "-c", "import aiohttp")
+	need(t, cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"), "-c", "import aiohttp, httptools")
 	clone, err := filepath.Abs("../../../..")
 	must.Succeed(t, err)
 	postgres := postgrestest.Start(t).Address()

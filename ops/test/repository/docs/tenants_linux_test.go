@@ -60,7 +60,7 @@ func guideSteps(t *testing.T, page string) (steps []guideStep) {
 // The guide to tenants runs from top to bottom in one shell, on free ports, and prints what the page shows.
 func TestGuideToTenants(t *testing.T) {
 	t.Parallel()
-	need(t, cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"), "-c", "import aiohttp")
+	need(t, cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"), "-c", "import aiohttp, httptools")
 	rpc, err := filepath.Abs("../../../../rpc")
 	must.Succeed(t, err)
 	clone := filepath.Join(t.TempDir(), "clone")
