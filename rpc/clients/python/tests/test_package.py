@@ -48,6 +48,11 @@ def test_plugin_imports_cheaply() -> None:
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
+def test_missing_parser_is_named() -> None:
+    code = "import sys; sys.modules['httptools'] = None; import pairdb"
+    assert b"pip install httptools" in subprocess.run([sys.executable, "-c", code], capture_output=True).stderr
+
+
 if TYPE_CHECKING:
     from typing_extensions import assert_type
 

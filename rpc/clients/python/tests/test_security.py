@@ -62,6 +62,15 @@ def test_token_is_refreshed_once(connect: Connect, secure: dict[str, Any]) -> No
     assert (raised.value.outcome, raised.value.attempts) == ("not_applied", 2)
 
 
+def test_large_value_crosses_tls(connect: Connect, secure: dict[str, Any]) -> None:
+    db = connect(**secure)
+    value = os.urandom(1 << 20)
+    db.put("large", value)
+    entry = db.get("large")
+    assert entry
+    assert entry.value == value
+
+
 def test_unknown_authority(connect: Connect, secure: dict[str, Any]) -> None:
     with pytest.raises(pairdb.Unavailable, match=r"CERTIFICATE_VERIFY_FAILED.*ca must be") as raised:
         connect(**{**secure, "ca": None}).get("k")

@@ -20,6 +20,7 @@ _MAX_KEYS, _MAX_KEYS_OF_CALL = 1024, 16
 _MEMORY_SECONDS = 10
 
 
+@lru_cache(256)
 def tenant_path(tenant: str) -> str:
     return "/v1/tenants/" + quote(tenant, safe="").replace(".", "%2E")
 
@@ -33,7 +34,7 @@ class Address:
             url = urlsplit(text if "://" in text else f"{schemes[0]}://{text}")
             self.secure = url.scheme == "https"
             self.host = (url.hostname or "").encode("idna").decode()
-            self.authority = url.netloc.lower().replace(url.hostname or "", self.host).encode()
+            self.authority = url.netloc.lower().replace(url.hostname or "", self.host)
             self.port = url.port or (443 if self.secure else 80)
         except ValueError as error:
             raise InvalidRequest(f"the address {text!r} is invalid: {error}") from None

@@ -98,7 +98,7 @@ class AsyncioDriver:
             raise ClientClosed("the client or its event loop is closed", "not_applied")
         target, headers, body = request.encode()
         if address.ip:
-            headers["Host"] = address.authority.decode()
+            headers["Host"] = address.authority
         response = await self._http.request(
             request.method,
             URL(address.origin + address.resolve(request.tenant, target), encoded=True),

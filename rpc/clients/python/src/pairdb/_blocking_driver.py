@@ -1,23 +1,21 @@
 """The Driver of Client. Its coroutines block, and never suspend."""
 
 import inspect
-import io
 import os
-import select
 import socket
 import threading
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextlib import suppress
 from contextvars import ContextVar
-from http.client import HTTPConnection, HTTPException, HTTPResponse
 from time import monotonic
 from typing import Any, cast
 
 from ._addresses import TLS, Address
-from ._driver import IDLE_SECONDS, Job, Semaphore, T
+from ._connection import BadResponse, Connection, serialize
+from ._driver import Job, Semaphore, T
 from ._errors import ClientClosed
-from ._http import POLL_SECONDS, Request, Response, Stream, connect_error, exchange_error
+from ._http import Request, Response, Stream, exchange_error, sentry_span
 
 _MAX_IDLE = 48
 
@@ -44,94 +42,6 @@ class _Semaphore(threading.Semaphore):
         return self.acquire(timeout=max(due - monotonic(), 0))
 
 
-class Connection(io.RawIOBase):
-    """Gives http.client a deadline, because its timeouts restart with each byte. `check` runs before each wait."""
-
-    def __init__(self, address: Address, due: float, tls: TLS, check: Callable[[], None]) -> None:
-        self._address, self._check = address, check
-        self._interrupted = False
-        try:
-            self._socket = socket.create_connection((address.ip or address.host, address.port), _left(due))
-            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if address.secure:
-                self._socket.settimeout(_left(due))
-                self._socket = tls.context().wrap_socket(self._socket, server_hostname=address.host)
-        except OSError as error:
-            raise connect_error(address, error) from error
-        self.disconnect = self._socket.close
-        self._unsent: list[bytes] = []
-        self.sendall = self._unsent.append  # The head and the body leave in one packet.
-        self._http = HTTPConnection(address.host, address.port)
-        self._http.default_port = 443 if address.secure else 80
-        self._http.sock = self
-
-    def exchange(self, request: Request) -> HTTPResponse:
-        self.due, self._used = request.due, monotonic()
-        self.gives_up = request.gives_up
-        target, headers, body = request.encode()
-        path = self._address.resolve(request.tenant, target)
-        self._http.putrequest(request.method, path, skip_host=True, skip_accept_encoding=True)
-        self._http.putheader("Host", self._address.authority)
-        for name, value in headers.items():
-            self._http.putheader(name, value.encode())
-        if body is not None:
-            self._http.putheader("Content-Length", b"%d" % len(body))
-        self._http.endheaders(body)
-        data = memoryview(b"".join(self._unsent))
-        self._unsent.clear()
-        try:
-            while data:
-                data = data[self._wait(self._socket.send, data) :]
-        except OSError:  # A proxy may have responded before it refused the rest of the body.
-            self._used -= IDLE_SECONDS
-        return self._http.getresponse()
-
-    def reusable(self) -> bool:
-        """Report whether the idle connection is still open. Sending on a closed one would put a write in doubt."""
-        if monotonic() - self._used >= IDLE_SECONDS:
-            return False
-        if not hasattr(select, "poll"):
-            return not select.select([self._socket], [], [], 0)[0]
-        poll = select.poll()
-        poll.register(self._socket, select.POLLIN)
-        return not poll.poll(0)
-
-    def interrupt(self) -> None:
-        """End another thread's wait. Closing the socket could let that thread read from a reused descriptor."""
-        self._interrupted = True
-
-    def _wait(self, transfer: Callable[[Any], int], buffer: object) -> int:
-        while monotonic() < self.due:
-            self._check()
-            if self._interrupted:
-                raise ClientClosed("the client is closed")
-            timeout = min(_left(self.due), POLL_SECONDS)
-            if timeout != self._socket.gettimeout():
-                self._socket.settimeout(timeout)
-            try:
-                return transfer(buffer)
-            except TimeoutError:
-                if self.gives_up and self.gives_up():
-                    break
-        raise TimeoutError
-
-    def makefile(self, mode: str) -> io.BufferedReader:
-        return io.BufferedReader(self)
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        return self._wait(self._socket.recv_into, buffer)
-
-    def close(self) -> None:
-        """Do nothing, because http.client closes its file after each response."""
-
-
-def _left(due: float) -> float:
-    return max(due - monotonic(), 0.001)
-
-
 class BlockingDriver:
     semaphore: Callable[[int], Semaphore] = _Semaphore
     gathers = False
@@ -150,39 +60,43 @@ class BlockingDriver:
         return os.getpid() != self._pid
 
     async def send(self, address: Address, request: Request) -> Response:
+        parent = sentry_span()
+        if not parent:
+            return self._exchange(address, request)
+
+        # Sentry records the requests of aiohttp by itself, but not those on a socket.
+        with parent.start_child(op="http.client") as span:
+            span.description = f"{request.method} {address.url}{address.resolve(request.tenant, request.path)}"
+            response = self._exchange(address, request)
+            span.set_http_status(response.status)
+            return response
+
+    def _exchange(self, address: Address, request: Request) -> Response:
+        message = serialize(address, request)
         if address not in self._idle:
             self._forget_retired()
         idle = self._idle[address]
         connection = _reuse(idle) or Connection(address, request.connect_by, self._tls, self._check)
 
-        async def read(due: float) -> bytes:
-            connection.due = due
-            try:
-                return response.read1()
-            except (OSError, HTTPException) as error:
-                raise exchange_error(address, error) from error
-
         try:
-            response = connection.exchange(request)
-            headers = {name.lower(): value for name, value in response.headers.raw_items()}
-            if request.streams and response.headers.get_content_type() == request.streams:
-                return Response(
-                    response.status, headers, stream=Stream(read, connection.disconnect, connection.interrupt)
-                )
-            content = response.read()
+            response = connection.exchange(message, request.due, request.gives_up)
+            if request.streams and _content_type(response) == request.streams:
+                return Response(response.status, response.headers, stream=_stream(address, connection))
+            response.content = connection.read_all()
         except BaseException as error:
             connection.disconnect()
-            if isinstance(error, OSError | HTTPException):
+            if isinstance(error, OSError | BadResponse):
                 raise exchange_error(address, error) from error
             raise
-        connection.gives_up = None  # An idle connection must not keep the request in memory.
-        if self._closed or address.retired or response.will_close or len(idle) >= _MAX_IDLE:
+
+        keep_alive = connection.finish()
+        if self._closed or address.retired or not keep_alive or len(idle) >= _MAX_IDLE:
             connection.disconnect()
         else:
             idle.append(connection)
             if self._closed:  # Another thread has just closed the client.
                 _disconnect(idle)
-        return Response(response.status, headers, content)
+        return response
 
     def _forget_retired(self) -> None:
         for address, idle in self._idle.copy().items():
@@ -239,6 +153,20 @@ class BlockingDriver:
         self._closed = True
         for idle in self._idle.copy().values():
             _disconnect(idle)
+
+
+def _content_type(response: Response) -> str:
+    return response.headers.get("content-type", "").partition(";")[0].strip().lower()
+
+
+def _stream(address: Address, connection: Connection) -> Stream:
+    async def read(due: float) -> bytes:
+        try:
+            return connection.read_some(due)
+        except (OSError, BadResponse) as error:
+            raise exchange_error(address, error) from error
+
+    return Stream(read, connection.disconnect, connection.interrupt)
 
 
 def _disconnect(idle: list[Connection]) -> None:

@@ -3,6 +3,7 @@
 import json
 import re
 import ssl
+import sys
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -156,6 +157,13 @@ def split(items: Iterable[tuple[T, bytes]], max_items: int, max_bytes: int) -> I
         size += len(data)
     if batch:
         yield batch
+
+
+def sentry_span() -> Any:
+    """Return the current span if the application uses Sentry and records this trace, or else None."""
+    sentry = sys.modules.get("sentry_sdk")
+    span = sentry.get_current_span() if sentry and hasattr(sentry, "get_current_span") else None
+    return span if span and span.sampled else None
 
 
 def response_error(address: Address, response: Response) -> PairDBError:

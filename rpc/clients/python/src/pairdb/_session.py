@@ -28,7 +28,7 @@ from ._errors import (
     final_outcome,
 )
 from ._gather import Alone
-from ._http import Request, Response, Stream
+from ._http import Request, Response, Stream, sentry_span
 from ._pool import Local, Pool
 from ._tokens import Credential
 
@@ -134,9 +134,7 @@ class Session:
     def call(self, request: Request, due: float, receive: Receive[T]) -> Awaitable[T]:
         """Make attempts until one succeeds. A response that `receive` cannot read is not from a coordinator."""
         request.tenant = self.tenant_id
-        # Sentry records HTTP requests by itself, but the coordinator does not read Sentry's header.
-        current_span = getattr(sys.modules.get("sentry_sdk"), "get_current_span", None)
-        if current_span and (span := current_span()) and span.sampled:
+        if span := sentry_span():  # The coordinator does not read Sentry's own header.
             request.headers["traceparent"] = f"00-{span.trace_id}-{span.span_id}-01"
         if "opentelemetry.trace" in sys.modules:
             from ._tracing import traced

@@ -1,4 +1,4 @@
-"""Spans for OpenTelemetry, whose instrumentations see neither http.client nor the calls within a shared request."""
+"""Spans for OpenTelemetry, whose instrumentations see neither a plain socket nor the calls within a shared request."""
 
 from collections.abc import Awaitable
 

@@ -1,0 +1,226 @@
+"""HTTP/1.1 over a blocking socket, one request at a time. httptools parses the responses.
+
+A connection is used again only if it has sent a whole request, and received exactly one whole response. Otherwise
+a later call could take the rest for its own response.
+"""
+
+import select
+import socket
+import sys
+from collections.abc import Callable
+from time import monotonic
+from typing import Any
+
+from ._addresses import TLS, Address
+from ._driver import IDLE_SECONDS, T
+from ._errors import ClientClosed, InvalidRequest
+from ._http import POLL_SECONDS, Request, Response, connect_error
+
+try:
+    from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpResponseParser
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError("pairdb needs the package httptools: pip install httptools", name=error.name) from error
+
+_READ_BYTES = 64 << 10
+_MAX_HEADER_BYTES = 64 << 10  # The read that completes the headers may exceed this limit.
+
+
+class BadResponse(Exception):
+    """A response is malformed or incomplete."""
+
+
+def serialize(address: Address, request: Request) -> bytes:
+    """Return the head and the body together, so that they leave in one packet."""
+    target, headers, body = request.encode()
+    headers["Host"] = address.authority
+    if body is not None:
+        headers["Content-Length"] = str(len(body))
+    lines = [f"{request.method} {address.resolve(request.tenant, target)} HTTP/1.1", *map(": ".join, headers.items())]
+
+    # Not every header stems from a checked argument: a tracer adds its own.
+    text = "".join(lines)
+    if "\r" in text or "\n" in text or "\0" in text:
+        raise InvalidRequest("a header of the request has control characters")
+    return "\r\n".join(lines).encode() + b"\r\n\r\n" + (body or b"")
+
+
+class _Reader:
+    """Collects the current response of a connection. The parser calls the methods that begin with `on_`."""
+
+    def __init__(self) -> None:
+        self.body: list[bytes] = []
+        self.on_body = self.body.append
+        self._parser = HttpResponseParser(self)
+        self.begin()
+
+    def begin(self) -> None:
+        self.head: Response | None = None
+        self.complete = False
+        self.keep_alive = False
+        self._headers: dict[str, str] = {}
+        self._header_bytes = 0
+
+    def feed(self, data: bytes) -> None:
+        """Take the next bytes of the connection. No bytes mean its end."""
+        if not data:
+            if not self.head or "content-length" in self.head.headers or "transfer-encoding" in self.head.headers:
+                raise BadResponse("the connection ended without a complete response")
+            self.complete = True
+            return
+
+        pieces = len(self.body)
+        self._parse(data)
+
+        # The parser has no limit, and reports a header only at its end. So count all reads that bring no content.
+        if self.complete or (self.head and len(self.body) > pieces):
+            self._header_bytes = 0
+        else:
+            self._header_bytes += len(data)
+        if self._header_bytes > _MAX_HEADER_BYTES:
+            raise BadResponse("the headers are too long")
+
+    def _parse(self, data: bytes) -> None:
+        handled = sys.exc_info()[1]
+        try:
+            self._parser.feed_data(data)
+        except (HttpParserError, HttpParserUpgrade) as error:
+            # The parser also wraps what a signal raises in a callback, such as KeyboardInterrupt.
+            # If the caller is handling an exception, Python makes that one the context instead.
+            cause = error.__context__ if isinstance(error, HttpParserCallbackError) else None
+            if cause and cause is not handled and not isinstance(cause, BadResponse | HttpParserError):
+                raise cause from None
+            if not self.complete:
+                raise BadResponse(repr(error)) from error
+            self.keep_alive = False
+
+    def take_body(self) -> bytes:
+        content = b"".join(self.body)
+        self.body.clear()
+        return content
+
+    def on_message_begin(self) -> None:
+        if self.complete:
+            raise BadResponse("a response has no request")
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self._headers[name.lower().decode("latin-1")] = value.rstrip().decode("latin-1")
+
+    def on_headers_complete(self) -> None:
+        status = self._parser.get_status_code()
+        if status >= 200:
+            self.head = Response(status, self._headers)
+        self._headers = {}  # Neither an interim response nor a trailer adds to the final headers.
+
+    def on_message_complete(self) -> None:
+        if self.head:
+            self.complete = True
+            self.keep_alive = self._parser.should_keep_alive()
+        elif self.body:
+            raise BadResponse("an interim response has content")
+
+
+class Connection:
+    """A connection whose waits end at a deadline. `check` runs before each wait, and may raise an exception."""
+
+    def __init__(self, address: Address, due: float, tls: TLS, check: Callable[[], None]) -> None:
+        self._check = check
+        self._interrupted = False
+        self._reader = _Reader()
+        try:
+            self._socket = socket.create_connection((address.ip or address.host, address.port), _left(due))
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if address.secure:
+                self._socket.settimeout(_left(due))
+                self._socket = tls.context().wrap_socket(self._socket, server_hostname=address.host)
+        except OSError as error:
+            raise connect_error(address, error) from error
+
+    def exchange(self, message: bytes, due: float, gives_up: Callable[[], bool] | None) -> Response:
+        """Send a request, and return the response without its content."""
+        self._used = monotonic()
+        self._due = due
+        self._gives_up = gives_up
+
+        unsent = memoryview(message)
+        try:
+            while unsent and not self._reader.head:
+                sent = self._wait(self._send, unsent)
+                unsent = unsent[sent:]
+        except OSError:
+            pass  # A proxy may have responded before it refused the rest of the body.
+        self._sent_all = not unsent
+
+        while not self._reader.head:
+            self._receive()
+        return self._reader.head
+
+    def read_all(self) -> bytes:
+        """Return the whole content."""
+        while not self._reader.complete:
+            self._receive()
+        return self._reader.take_body()
+
+    def read_some(self, due: float) -> bytes:
+        """Return the next bytes of the content, or none at its end."""
+        self._due = due
+        while not (any(self._reader.body) or self._reader.complete):
+            self._receive()
+        return self._reader.take_body()
+
+    def finish(self) -> bool:
+        """Forget the request and the response, which may be large. Report whether another request may follow."""
+        keep_alive = self._sent_all and self._reader.keep_alive
+        self._gives_up = None
+        self._reader.begin()
+        return keep_alive
+
+    def reusable(self) -> bool:
+        """Report whether the idle connection is still open. Sending on a closed one would put a write in doubt."""
+        return monotonic() - self._used < IDLE_SECONDS and not self._readable()
+
+    def interrupt(self) -> None:
+        """End another thread's wait. Closing the socket could let that thread read from a reused descriptor."""
+        self._interrupted = True
+
+    def disconnect(self) -> None:
+        self._socket.close()
+        self._reader.body.clear()  # The reader and its parser form a cycle, which lasts until a garbage collection.
+
+    def _readable(self) -> bool:
+        if not hasattr(select, "poll"):
+            return bool(select.select([self._socket], [], [], 0)[0])
+        poll = select.poll()
+        poll.register(self._socket, select.POLLIN)
+        return bool(poll.poll(0))
+
+    def _send(self, data: memoryview) -> int:
+        try:
+            return self._socket.send(data)
+        except TimeoutError:
+            if not self._readable():
+                raise
+        # A proxy that has responded may leave the rest of the body unread.
+        self._reader.feed(self._socket.recv(_READ_BYTES))
+        return 0
+
+    def _receive(self) -> None:
+        self._reader.feed(self._wait(self._socket.recv, _READ_BYTES))
+
+    def _wait(self, transfer: Callable[[Any], T], argument: object) -> T:
+        while (left := self._due - monotonic()) > 0:
+            self._check()
+            if self._interrupted:
+                raise ClientClosed("the client is closed")
+            timeout = min(left, POLL_SECONDS)
+            if timeout != self._socket.gettimeout():
+                self._socket.settimeout(timeout)
+            try:
+                return transfer(argument)
+            except TimeoutError:
+                if self._gives_up and self._gives_up():
+                    break
+        raise TimeoutError
+
+
+def _left(due: float) -> float:
+    return max(due - monotonic(), 0.001)
