@@ -88,6 +88,8 @@ func FencingOf(req NodeRequest) Fencing {
 		return Fencing{} // They free what an earlier request has taken, whatever has changed since.
 	case SizesRequest, StripRequest:
 		return Fencing{} // They are no vote, and change no version.
+	case HideRequest:
+		return Fencing{} // A settled version stays settled, under every ring and on every disk.
 	case SnapshotRequest:
 		return Fencing{Generation: true} // A snapshot keeps its keys when the ring changes.
 	case ChangesRequest:

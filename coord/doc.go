@@ -25,6 +25,7 @@
 //   - A plain write is unconditional. A conditional change depends on the current value, and takes a round of Paxos.
 //   - The backlog is what a storage node has missed: hints and dirty ranges (HintBacklog).
 //   - The horizon is the time up to which a storage node may have dropped stamped keys (ForgetRequest).
+//   - A gap is an interval of dead names that the listings of a storage node skip (HideRequest).
 //   - The reserve is the space that a storage node keeps free on its disk (Reserve). The verb has its ordinary sense,
 //     as when an attempt reserves an idempotency record.
 //

@@ -70,6 +70,8 @@ type ListRequest struct {
 	Delimiter string
 	// Digest lets a brief listing respond with ScanPage.Digest instead of its items.
 	Digest bool
+	// SkipsGaps lets a brief listing leave out the names in the node's gaps (see HideRequest).
+	SkipsGaps bool
 
 	After       *Position
 	Limit       int
@@ -241,6 +243,8 @@ type ScanPage struct {
 	// At is the moment of the node's last write before the page was read. Every later call sees all versions that the
 	// node had stored by that moment.
 	At Moment
+	// NewestGap is when the newest of the gaps grew that the page has skipped, or zero if it has skipped none.
+	NewestGap Moment
 	// OldestUnlisted is the age of the oldest tombstone or expired value that was too young for a GarbageRequest.
 	OldestUnlisted time.Duration
 	// Visited is how many names of the request's keyspace the node has looked at, listed or not.

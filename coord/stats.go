@@ -18,6 +18,7 @@ type NodeStats struct {
 	QueuedScans               int
 
 	OpenPromises int // OpenPromises counts the multi-key promises.
+	Gaps         GapStats
 
 	Commits    uint64        // Commits counts group commits, each of which contains all waiting writes.
 	CommitTime time.Duration // CommitTime is the total duration of all commits.

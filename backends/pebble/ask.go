@@ -60,6 +60,8 @@ func (n *Node) serve(ctx context.Context, h coord.Header, req coord.NodeRequest)
 	case coord.EndClaimsRequest:
 		n.claims.EndIntervals(req.Keyspace, req.Transaction) // Writers wait for it, so it does not queue behind scans.
 		return coord.Done{}, nil
+	case coord.HideRequest:
+		return coord.Done{}, n.hide(ctx, req)
 	case coord.ChangesRequest:
 		return n.pollChanges(ctx, h, req)
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/gaps"
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
@@ -61,6 +62,7 @@ func (n *Node) assembleDerived(m memory) {
 	n.expiries.recount = n.tree.countAgain
 	n.stamped = &stampedKeys{tree: n.tree.Tree, oldest: map[string]string{}}
 
+	n.gaps = &nameGaps{Set: gaps.NewSet(int(m.gaps), maxKeyspaceGapBytes)}
 	n.lowWaterMarks = new(lowWaterMarks)
 	n.multiKey = &multiKeyPromises{single: n.promises, marks: n.lowWaterMarks, catalog: n.catalog, clock: n.clock}
 	n.changes = &changeLog{clock: n.clock, maxBytes: o.MaxChangeBytes, readers: make(chan struct{}, maxLogReaders)}

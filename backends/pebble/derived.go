@@ -38,6 +38,7 @@ func (n *Node) listDerived() []derived {
 		n.stamped,
 
 		// The rest records the history of the keys. After a loss, it can only say that it does not know.
+		n.gaps,
 		n.lowWaterMarks,
 		n.multiKey,
 		n.changes,

@@ -60,6 +60,8 @@ func newLossCase(t *testing.T) *lossCase {
 	mustApply(t, n, "dropped", deletion(7))
 	must.Succeed(t, do(n, &coord.Call{Kind: coord.CallDrop, Keyspace: "t", Key: "dropped", Version: deletion(7)}).Err)
 
+	deleteAndHide(t, n, "hidden")
+
 	// A placeholder that hides a failed write is pinned.
 	placeholder := deletion(now + 1)
 	placeholder.History = &coord.History{}
@@ -167,6 +169,8 @@ func (c *lossCase) check(d derived) error {
 		return unless(len(d.keyspaces()) >= len(c.rebuilt.stamped.keyspaces()), "a keyspace is not known")
 
 	// No rebuild can tell the history, so the remaining structures must be either complete or on the safe side.
+	case *nameGaps:
+		return unless(d.Bytes() == 0, "a gap is left")
 	case *lowWaterMarks:
 		mark := d.of(plainToken("t", "dropped"))
 		return unless((mark == 7 && !c.loss.total) || (mark == 0 && c.loss.total), fmt.Sprint("the mark is ", mark))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/pairdb/coordinator/backends/pebble/internal/gaps"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -24,7 +25,15 @@ func (n *Node) list(
 			return n.records.walkFiltered(ctx, n.db, b.filter, req.Span, req.After, b.visit)
 		}
 
-		err := n.names.walk(ctx, &b.walk, b.visit)
+		// The gaps are taken after the check of the epoch, so that the writes of earlier epochs have split them.
+		var around gaps.List
+		if req.Brief && req.SkipsGaps {
+			around = n.gaps.usable(req.Keyspace, n.opts.Wall)
+		}
+		err := n.names.walk(ctx, &b.walk, around, b.visit)
+		if err == nil && len(around) > 0 {
+			err = n.noteSkipped(ctx, &b.walk, &b.page, around)
+		}
 		if claim.Valid() {
 			n.claims.ClaimInterval(req.Keyspace, b.walked(), claim.Transaction, claim.For)
 		}

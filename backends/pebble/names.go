@@ -6,6 +6,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/backfill"
+	"github.com/pairdb/coordinator/backends/pebble/internal/gaps"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/names"
 	"github.com/pairdb/coordinator/coord"
@@ -143,9 +144,9 @@ func (r *resolver) resolve(e *entry, head []byte, valueLimit int) error {
 	return nil
 }
 
-// walk passes the records of a listing by name to a visitor, with the values that resolve finds.
+// walk passes the records of a listing by name to a visitor, with the values that resolve finds, and skips gaps.
 // A placeholder, and a record whose index entry is stale, have the zero head.
-func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visitor) error {
+func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, around gaps.List, each visitor) error {
 	versions := x.newResolver()
 	versions.heads.Brief = req.Brief
 
@@ -155,7 +156,7 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, each visit
 
 	visits := 0
 	valueBytes := 0
-	return x.Walk(x.records.db, req, func(at coord.Position, head []byte) (more bool, err error) {
+	return x.WalkAround(x.records.db, req, around, func(at coord.Position, head []byte) (more bool, err error) {
 		visits++
 		if visits%checkEvery == 0 && ctx.Err() != nil {
 			return false, ctx.Err()

@@ -49,6 +49,7 @@ type Node struct {
 	records       *records
 	keyspaces     *keyspaceIndex
 	names         *nameIndex
+	gaps          *nameGaps
 	expiries      *expiryIndex
 	garbage       *keyIndex
 	tree          *hashTree
@@ -423,6 +424,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.SlowCommit = n.db.latency.Slow()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.OpenPromises = n.multiKey.Len()
+	s.Gaps = coord.GapStats{Bytes: n.gaps.Bytes(), SkippedNames: n.gaps.skipped.Load()}
 	s.IndexedByName = n.names.Complete()
 	s.Jobs = n.jobs.Progress()
 	s.Snapshots = n.snapshots.Stats()

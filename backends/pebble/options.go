@@ -129,6 +129,7 @@ type memory struct {
 	blockCache  int64
 	keyCache    int64
 	journal     int64
+	gaps        int64
 	writeQueue  int64
 	readQueue   int64
 	treeEntries int
@@ -138,11 +139,13 @@ func divideMemory(total int64) memory {
 	working := min(total, workingBytes)
 	rest := total - working
 	journal := total / 32
+	gaps := total / 128
 	return memory{
 		memTable:    uint64(working / 4 / memTables),
 		blockCache:  working/32 + rest/4,
-		keyCache:    working/2 + rest/4*3 - journal,
+		keyCache:    working/2 + rest/4*3 - journal - gaps,
 		journal:     journal,
+		gaps:        gaps,
 		writeQueue:  max(working/8, MinMemoryBytes/4),
 		readQueue:   working / 16,
 		treeEntries: int(working / 32 / hashtree.EntryBytes),

@@ -81,7 +81,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
 		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
 		TenantTTL: o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,
-		Tokens: o.Tokens, Wall: o.Wall, Events: o.Events,
+		Tokens: o.Tokens, GapRun: o.GapRun, Wall: o.Wall, Events: o.Events,
 	})
 	if err != nil {
 		return nil, err

@@ -80,6 +80,8 @@ type Options struct {
 	CheckInvariants bool
 	// AlwaysLock makes transactions take locks even if they could commit in one round. It serves the tests of locks.
 	AlwaysLock bool
+	// GapRun is the number of dead names in a row from which listings skip them (default 8). Tests with few keys set 1.
+	GapRun int
 
 	Wall   func() time.Time // The default is time.Now.
 	Events coord.Events

@@ -18,7 +18,7 @@ func pageMessage[Request any](_ Request, page coord.ScanPage) *storagepb.ScanRes
 	resp := &storagepb.ScanResponse{
 		Next: positionMessage(page.Next), At: momentMessage(page.At),
 		OldestUnlisted: int64(page.OldestUnlisted), Visited: uint32(page.Visited), ReadBytes: page.ReadBytes,
-		Digest: uint64(page.Digest),
+		Digest: uint64(page.Digest), NewestGap: momentMessage(page.NewestGap),
 	}
 
 	resp.Items = make([]*storagepb.ScanItem, 0, len(page.Items))
@@ -44,7 +44,7 @@ func readPage[Request any](_ Request, resp *storagepb.ScanResponse) (coord.ScanP
 	page := coord.ScanPage{
 		Items: make([]coord.ScanItem, len(resp.Items)), Next: readPosition(resp.Next), At: readMoment(resp.At),
 		OldestUnlisted: time.Duration(resp.OldestUnlisted), Visited: int(resp.Visited), ReadBytes: resp.ReadBytes,
-		Digest: coord.Digest(resp.Digest),
+		Digest: coord.Digest(resp.Digest), NewestGap: readMoment(resp.NewestGap),
 	}
 
 	shared := new(stream.Strings)

@@ -111,8 +111,25 @@ var encodings = []*encoding{
 		func(_ coord.RaiseGenerationRequest, m *pb.AdvanceResponse) (uint64, error) { return m.Generation, nil },
 	),
 
-	// Watches, repair and migrations.
+	// Gaps, watches, repair and migrations.
 
+	row("Hide", viaRPC, "hide dead names on",
+		func(_ coord.Header, r coord.HideRequest) *pb.HideRequest {
+			return &pb.HideRequest{
+				Keyspace:  r.Keyspace,
+				Keys:      convert.Each(r.Settled, func(s coord.SettledVersion) string { return s.Key }),
+				Checksums: convert.Each(r.Settled, func(s coord.SettledVersion) uint64 { return s.Checksum }),
+			}
+		},
+		func(m *pb.HideRequest) coord.NodeRequest {
+			settled := make([]coord.SettledVersion, min(len(m.Keys), len(m.Checksums)))
+			for i := range settled {
+				settled[i] = coord.SettledVersion{Key: m.Keys[i], Checksum: m.Checksums[i]}
+			}
+			return coord.HideRequest{Keyspace: m.Keyspace, Settled: settled}
+		},
+		doneMessage[pb.HideResponse], readDone,
+	),
 	row("Changes", viaPollsIfWaiting, "changes of",
 		changesRequestMessage, readChangesRequest, changesMessage, readChanges,
 	),

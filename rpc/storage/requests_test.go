@@ -104,7 +104,7 @@ func samples() []sample {
 		sampleOf[coord.ChecksumRequest](), sampleOf[coord.LowWaterMarksRequest](), sampleOf[coord.StripRequest](),
 		sampleOf[coord.ForgetRequest](), sampleOf[coord.PruneRequest](), sampleOf[coord.DiscardRequest](),
 		sampleOf[coord.ClearRequest](), sampleOf[coord.EraseRequest](), sampleOf[coord.HoldRequest](),
-		sampleOf[coord.ReleaseRequest](), sampleOf[coord.CloseSnapshotRequest](),
+		sampleOf[coord.ReleaseRequest](), sampleOf[coord.CloseSnapshotRequest](), sampleOf[coord.HideRequest](),
 	}
 }
 

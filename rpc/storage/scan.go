@@ -23,7 +23,8 @@ func scanMessage(h coord.Header, req coord.ScanRequest) *storagepb.ScanRequest {
 func listMessage(h coord.Header, req coord.ListRequest) *storagepb.ScanRequest {
 	return &storagepb.ScanRequest{
 		Epoch: h.Epoch, Generation: h.Generation, Keyspace: req.Keyspace, ForClient: req.ForClient,
-		Order: uint32(req.Order), Span: spanMessage(req.Span), Start: req.Start, End: req.End,
+		SkipsGaps: req.SkipsGaps,
+		Order:     uint32(req.Order), Span: spanMessage(req.Span), Start: req.Start, End: req.End,
 		Prefix: req.Prefix, Skip: req.Skip, Brief: req.Brief, Delimiter: req.Delimiter, Digest: req.Digest,
 		After: positionMessage(req.After), Limit: uint32(req.Limit), MaxVisited: uint32(req.MaxVisited),
 		ValueBytes: uint32(req.ValueBytes), ValueFilter: uint32(req.ValueFilter),
@@ -130,7 +131,7 @@ func isListing(m *storagepb.ScanRequest) bool {
 
 func readListRequest(m *storagepb.ScanRequest) coord.ListRequest {
 	return coord.ListRequest{
-		Keyspace: m.Keyspace, ForClient: m.ForClient,
+		Keyspace: m.Keyspace, ForClient: m.ForClient, SkipsGaps: m.SkipsGaps,
 		Order: coord.Order(min(m.Order, math.MaxUint8)), Span: readSpan(m.Span), Start: m.Start, End: m.End,
 		Prefix: m.Prefix, Skip: m.Skip, Brief: m.Brief, Delimiter: m.Delimiter, Digest: m.Digest,
 		After: readPosition(m.After), Limit: int(m.Limit), MaxVisited: int(m.MaxVisited),

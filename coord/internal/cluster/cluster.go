@@ -44,6 +44,7 @@ type Options struct {
 	TenantTTL        time.Duration
 	TenantCacheSize  int
 	TopologyInterval time.Duration
+	GapRun           int
 
 	Wall   func() time.Time
 	Events coord.Events

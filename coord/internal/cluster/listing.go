@@ -241,6 +241,9 @@ func appendPages(
 		if page := pages[p]; errs[i] == nil {
 			page.Items = append(page.Items, rest[i].Items...)
 			page.Next = rest[i].Next
+			if rest[i].NewestGap.After(page.NewestGap) {
+				page.NewestGap = rest[i].NewestGap
+			}
 		}
 	}
 }

@@ -39,6 +39,7 @@ type Peer struct {
 	described atomic.Pointer[coord.NodeDescription] // described is the last result of Describe, or nil.
 	Disk      Disk
 	Commits   Commits
+	reports   pendingReports
 }
 
 // Describe fetches and remembers the node's description, and checks whether the node's disk is an outdated copy.

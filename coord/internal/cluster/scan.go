@@ -63,7 +63,8 @@ type FoundKey struct {
 	Sized      bool
 	EndsFolder bool // EndsFolder is set if any node may have left out the further keys of this key's folder.
 
-	deciders uint64 // deciders has bit i set if Holders[i] reports coord.ScanItem.Decided.
+	partlyHidden bool   // partlyHidden is set if the key may have lacked a majority because a node has skipped it.
+	deciders     uint64 // deciders has bit i set if Holders[i] reports coord.ScanItem.Decided.
 }
 
 // MergeScans merges the responses to one scan by token (see MergeInOrder).

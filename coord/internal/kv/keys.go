@@ -58,8 +58,8 @@ func (x *Executor) Keys(ctx context.Context, req coord.KeysRequest, locks Locks)
 // acceptsAnyOrder reports whether a request neither continues a listing nor depends on the order of names.
 func acceptsAnyOrder(req *coord.KeysRequest) bool { return req.After == nil && !req.Ranged() }
 
-// Only the responses of several nodes together show that a key is deleted or expired, so the coordinator skips such
-// keys, not the nodes. A page that is not full continues with further scans, until maxVisited names were visited or
+// Only the responses of several nodes together show that a key is deleted or expired, so a node lists such keys
+// until it is told so. A page that is not full continues with further scans, until maxVisited names were visited or
 // skipTime has passed since the first scan.
 const (
 	maxVisited  = 10_000
@@ -80,6 +80,7 @@ func (x *Executor) keys(
 		locks:       locks,
 		visitLimit:  min(cmp.Or(req.MaxVisited, maxVisited), maxVisited),
 		folders:     newFolders(&req),
+		dead:        x.cluster.NewDeadNames(),
 	}
 	l.room = min(max(req.Limit, 1), coord.MaxScanPage, l.visitLimit)
 
@@ -96,6 +97,10 @@ func (x *Executor) keys(
 	l.members.CanFallBack = acceptsAnyOrder(&req)
 	if !req.Leases && req.End == req.Prefix+"\x01" { // No key contains NUL, so only the prefix itself is in the range.
 		l.members.OnlyReplicasOf(tenant, req.Prefix)
+	}
+
+	if req.After != nil {
+		l.dead.ContinueRun()
 	}
 
 	next, err := l.fill(ctx, scan)
@@ -122,6 +127,7 @@ type listing struct {
 
 	page    coord.KeysPage
 	folders folders
+	dead    cluster.DeadNames
 	room    int // room is how many more entries fit into the page.
 	skipped int // skipped counts the scanned keys that were not listed, such as deleted keys.
 	bytes   int // bytes is the size of the listed values.
@@ -180,17 +186,17 @@ type scanResult struct {
 // scanOnce merges one scan of the nodes, and reads at quorum the keys whose state the responses leave open.
 func (l *listing) scanOnce(ctx context.Context, scan coord.ListRequest) (scanResult, error) {
 	began := l.cluster.Clock.Wall()
-	responses, err := l.members.Page(ctx, l.folders.narrow(scan))
+	merged, err := l.members.MergedPage(ctx, l.tenant, l.folders.narrow(scan))
 	if err != nil {
 		return scanResult{}, err
 	}
-	found, next := cluster.MergeInOrder(scan.Order, responses)
+	next := merged.Next
 	now := l.cluster.Clock.Wall()
 
 	provesFolder := func(key *cluster.FoundKey) bool {
 		return l.selects(key) && key.Newest.Live(now) && !l.undecided(key)
 	}
-	found = l.folders.dropRedundant(found, provesFolder)
+	found := l.folders.dropRedundant(merged.Found, provesFolder)
 
 	unsettled, end := l.unsettled(found, began, now)
 	if end < len(found) { // The remaining keys are not read now, so a later scan must find them again.
@@ -203,7 +209,15 @@ func (l *listing) scanOnce(ctx context.Context, scan coord.ListRequest) (scanRes
 	if err := l.settle(ctx, unsettled); err != nil {
 		return scanResult{}, err
 	}
-	return scanResult{responses: responses, found: found, next: next, now: now}, nil
+
+	if scan.SkipsGaps {
+		// Each selected key is now committed and decided, or was read. That holds only for an expiry before the scan.
+		for i := range found {
+			l.dead.Add(&found[i], l.selects(&found[i]) && !found[i].Newest.Live(began))
+		}
+		l.dead.Report(l.members.Nodes, l.tenant.Keyspace)
+	}
+	return scanResult{responses: merged.Responses, found: found, next: next, now: now}, nil
 }
 
 // lackingValues returns the keys that the page will list with a value, but whose value no node has sent.
@@ -244,6 +258,8 @@ func (l *listing) firstScan() coord.ListRequest {
 
 	// Only a scan by name can be brief, and its items may then lack the state of a lease.
 	scan.Brief = scan.Order != coord.ByToken && !l.Leases
+	// A request with Undecided settles nothing, and would take a stale value whose tombstone is skipped for undecided.
+	scan.SkipsGaps = scan.Brief && !l.Undecided && l.view.HasGaps()
 	if l.Values {
 		scan.ValueBytes = maxListedBytes / 2 // The nodes together may send twice as much.
 	}
@@ -273,16 +289,7 @@ func (l *listing) selects(key *cluster.FoundKey) bool {
 
 // undecided reports whether the key's newest version is locked, or may belong to a write that never takes effect.
 func (l *listing) undecided(key *cluster.FoundKey) bool {
-	return key.Newest.Lock != nil || !l.committed(key)
-}
-
-// committed is key.Committed, but needs no search of the ring if any majority will do.
-func (l *listing) committed(key *cluster.FoundKey) bool {
-	rf := l.tenant.ReplicationFactor
-	if l.members.FullyReplicated() && len(key.Holders) >= coord.Majority(rf) {
-		return true
-	}
-	return key.Committed(l.view, l.tenant)
+	return key.Newest.Lock != nil || !l.members.Committed(l.tenant, key)
 }
 
 // needsRead reports whether the key must be read at quorum before the page lists or omits the key.
@@ -437,7 +444,7 @@ func (l *listing) grow(n int) {
 // addKey appends a key to the page, with its value and metadata where the page can have them.
 func (l *listing) addKey(key *cluster.FoundKey) {
 	// A value that only a minority holds may never take effect, so the client must not see it.
-	if key.Valued && l.bytes < maxListedBytes && l.committed(key) {
+	if key.Valued && l.bytes < maxListedBytes && l.members.Committed(l.tenant, key) {
 		l.bytes += len(key.Value)
 		l.page.Values = append(l.page.Values, coord.ListedValue{
 			Index: len(l.page.Keys), Value: key.Value, Expires: key.Newest.Expires,

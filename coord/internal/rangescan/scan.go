@@ -8,12 +8,16 @@
 // The scanned nodes meet every majority, so they miss no finished write. A key whose state these nodes leave open is
 // read on its own, which also makes that state last.
 //
+// The nodes skip gaps of dead names (see coord.HideRequest). A key could come, go and be hidden between two scans, so
+// two scans agree only if no gap has grown between them.
+//
 // The command "make test PART=rangescan" tests this package.
 package rangescan
 
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -29,7 +33,13 @@ import (
 )
 
 const (
-	maxPage = 2048
+	// shortPage is the largest page that needs no RPC of its own. Most ranges have no limit, and few keys.
+	shortPage = 128
+	maxPage   = 2048
+	// spareNames is how many names a repeated scan asks for beyond those that it knows.
+	spareNames = 8
+	// restartAfter is the number of newly hidden names after which a scan begins again.
+	restartAfter = 8 * maxPage
 	// pageGrowth is the factor by which the pages grow while dead keys fill them.
 	pageGrowth = 8
 	// readWindow is how many keys a scan reads on their own at once.
@@ -58,21 +68,24 @@ type Request struct {
 	// Previous is an earlier result for the same range and limit, or nil. Its values are not fetched again.
 	Previous *Span
 	// Grown receives the number of names, and the bytes of names and values, that each page adds to the span.
-	// An error ends the scan.
+	// They are negative when the scan begins again. An error ends the scan.
 	Grown func(names, bytes int) error
 }
 
 // Span is the result of a scan.
 type Span struct {
-	// Entries are in the order of the range, and include deleted, expired and locked names.
+	// Entries are in the order of the range, and include locked names, and dead ones outside of gaps.
 	Entries []*coord.Entry
 	// Whole is set if the range has ended before the limit was reached.
 	Whole bool
+
+	gaps     cluster.SkippedGaps // gaps are those of this scan and of the earlier ones.
+	gapsGrew bool                // gapsGrew is set if a skipped gap may be newer than Request.Previous.
 }
 
-// Confirms reports whether an earlier scan has covered all names of s, and found the same version of each.
+// Confirms reports whether the previous scan has covered all names of s, and found the same version of each.
 func (s *Span) Confirms(earlier *Span) bool {
-	if earlier == nil || (s.Whole && !earlier.Whole) {
+	if earlier == nil || (s.Whole && !earlier.Whole) || s.gapsGrew {
 		return false
 	}
 	return slices.EqualFunc(s.written(), earlier.written(), func(a, b *coord.Entry) bool {
@@ -106,6 +119,11 @@ type scan struct {
 	live  int                     // live counts the entries of span that have a value.
 	room  atomic.Int64            // room is what is left of ValueBytes.
 	known map[string]*coord.Entry // known has the entries of Previous, if values are wanted.
+	bytes int                     // bytes is the sum of what Grown has received.
+
+	dead        cluster.DeadNames
+	hidden      int             // hidden counts the entries of span that the nodes were told to skip.
+	restartedAt *coord.Position // restartedAt is how far the scan had come when it last began again, or nil.
 }
 
 // Scan reads a span. It fails with coord.ErrNoQuorum if too few nodes respond, or if they leave the time in doubt.
@@ -115,12 +133,11 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 	}
 	defer x.Cluster.InFlight.End()
 
-	s := &scan{Scanner: x, Request: req, known: map[string]*coord.Entry{}}
-	s.room.Store(int64(req.ValueBytes))
+	s := x.newScan(req)
 	started := x.Cluster.Clock.Now()
 	wall := x.Cluster.Clock.WallAt(started)
 	page := s.firstPage()
-	for s.live < s.Limit && !s.span.Whole {
+	for !s.complete() {
 		next, err := s.addPage(ctx, page)
 		if stale, ok := errors.AsType[*coord.StaleRingError](err); ok {
 			next = page.After
@@ -131,6 +148,15 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 		}
 		page.After = next
 		page.Limit = min(pageGrowth*page.Limit, maxPage)
+
+		if s.shouldRestart(page.Order, next) {
+			if err := s.Grown(-len(s.span.Entries), -s.bytes); err != nil {
+				return nil, err
+			}
+			s = x.newScan(req)
+			s.restartedAt = next
+			page = s.firstPage()
+		}
 	}
 
 	// The pages have brought the nodes' clocks, and a wrong clock would have hidden values as expired.
@@ -138,6 +164,26 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 		return nil, err
 	}
 	return &s.span, nil
+}
+
+func (x Scanner) newScan(req Request) *scan {
+	s := &scan{Scanner: x, Request: req, known: map[string]*coord.Entry{}, dead: x.Cluster.NewDeadNames()}
+	s.room.Store(int64(req.ValueBytes))
+	if req.Previous != nil {
+		s.span.gaps = maps.Clone(req.Previous.gaps) // The next scan may ask a node that this one spares.
+	}
+	return s
+}
+
+func (s *scan) complete() bool { return s.live >= s.Limit || s.span.Whole }
+
+// shouldRestart reports whether a new scan would be much shorter, and so stay within coord.MaxScannedNames.
+func (s *scan) shouldRestart(order coord.Order, next *coord.Position) bool {
+	if s.hidden < restartAfter || s.complete() {
+		return false
+	}
+	// Nodes need not hide anything. Each scan must come further than the last, so that the limit is reached then.
+	return s.restartedAt == nil || order.Compare(*next, *s.restartedAt) > 0
 }
 
 // EndClaims asks the nodes to forget the claims that the scans of a transaction have made. since is the start time of
@@ -164,7 +210,7 @@ func (s *scan) firstPage() coord.ListRequest {
 	page := coord.ListRequest{
 		Span: ring.Everything(), Order: coord.ByName, Prefix: s.Prefix, Start: s.Start, End: s.End, Brief: true,
 		Skip:  append(coord.InternalPrefixes(), keyname.OtherDatabases),
-		Limit: min(s.Limit, maxPage),
+		Limit: min(s.Limit, shortPage),
 	}
 	if s.Reverse {
 		page.Order = coord.ByNameReversed
@@ -172,7 +218,7 @@ func (s *scan) firstPage() coord.ListRequest {
 	if s.Previous == nil {
 		return page
 	}
-	page.Limit = min(s.Limit+len(s.Previous.Entries), maxPage)
+	page.Limit = min(len(s.Previous.Entries)+spareNames, maxPage)
 	if !s.Previous.Whole {
 		page.Limit = min(len(s.Previous.Entries), maxPage)
 	}
@@ -191,6 +237,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 		return nil, err
 	}
 	page.Keyspace = tenant.Keyspace
+	page.SkipsGaps = view.HasGaps()
 	if s.Previous == nil {
 		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)
 	}
@@ -200,12 +247,17 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 	if claim := (coord.Claim{Transaction: s.Priority.Since, For: s.PriorityFor}); claim.Valid() {
 		members.Claim(claim)
 	}
-	responses, err := members.Page(ctx, page)
+	merged, err := members.MergedPage(ctx, tenant, page)
 	if err != nil {
 		return nil, err
 	}
+	s.span.gaps.Add(merged.Responses)
+	if s.Previous != nil && !s.Previous.gaps.Covers(merged.Responses) {
+		s.span.gapsGrew = true
+	}
 
-	found, next := cluster.MergeInOrder(page.Order, responses)
+	found := merged.Found
+	next := merged.Next
 	if n := s.needed(found); n < len(found) {
 		next = &found[n-1].Position
 		found = found[:n]
@@ -216,12 +268,33 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 
 	entries, err := s.settle(ctx, found, func(k *cluster.FoundKey) bool {
 		// A version on a minority may vanish again, and the extension of an expired value may be under way.
-		return k.Committed(view, tenant) && (k.Decided || !k.Newest.Expired(s.At))
+		return members.Committed(tenant, k) && (!k.Newest.Expired(s.At) || k.Decided || k.DecidedByQuorum(view, tenant))
 	})
 	if err != nil {
 		return nil, err
 	}
-	return next, s.extend(entries, next == nil)
+	err = s.extend(entries, next == nil)
+
+	if page.SkipsGaps {
+		for i := range found {
+			e := &entries[i] // A read may have found another version than the scan.
+			s.dead.Add(&found[i], !e.Exists && e.Lock == nil && e.Change == found[i].Newest.Change())
+		}
+		s.reportDead(ctx, members.Nodes, tenant.Keyspace)
+	}
+	return next, err
+}
+
+// reportDead reports the dead names so far, unless that would do more harm than good: a gap that grows fails the next
+// check. So a few names wait for the check that passes.
+func (s *scan) reportDead(ctx context.Context, nodes []*cluster.Peer, keyspace string) {
+	switch ready := s.dead.Ready(); {
+	case ready >= maxPage:
+		s.dead.ReportAndWait(ctx, nodes, keyspace)
+		s.hidden += ready
+	case ready > 0 && s.complete() && s.span.Confirms(s.Previous) && !s.span.ExpiredSince(s.Previous):
+		s.dead.Report(nodes, keyspace)
+	}
 }
 
 // needed returns how many of a page's keys complete the span, if reads confirm their versions.
@@ -340,5 +413,6 @@ func (s *scan) extend(entries []coord.Entry, last bool) error {
 		}
 	}
 	s.span.Whole = last && s.live < s.Limit
+	s.bytes += bytes
 	return s.Grown(names, bytes)
 }

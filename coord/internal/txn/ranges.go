@@ -158,7 +158,7 @@ func (s *spanSize) grow(names, bytes int) (err error) {
 }
 
 var errLongSpans = fmt.Errorf("%w: want ranges with at most %d names and %d MiB; deleted and expired keys count "+
-	"until they are collected, so set a limit, and advance start past last_key",
+	"if live keys lie between them, so set a limit, and advance start past last_key",
 	coord.ErrTransactionLimit, coord.MaxScannedNames, coord.MaxCollectedBytes>>20)
 
 // scan implements coord.ReadView.Scan for one run of a function.

@@ -135,8 +135,11 @@ func newRandomRun(seed uint64) *randomRun {
 	config.Stamps = true
 	config.BeforeUpgrade = upgrades(seed)
 	config.WithoutGroups = upgrades(seed)
-	if seed%11 == 5 { // The nodes rewrite their files all the time.
-		config.Options = func(o *engine.Options) { o.ErasureDeadline = time.Minute }
+	config.Options = func(o *engine.Options) {
+		o.GapRun = 1      // The workloads have few keys.
+		if seed%11 == 5 { // The nodes rewrite their files all the time.
+			o.ErasureDeadline = time.Minute
+		}
 	}
 	return &randomRun{Config: config, rounds: 4, fewestNodes: 3, restartsInOutage: seed/2%2 == 1, lateAttempts: true}
 }

@@ -28,7 +28,7 @@ func Registers(clients, keys int) Workload {
 				var o operation
 				switch n := c.Rand.IntN(10); {
 				case n < 4:
-					o = c.readRegister(key)
+					o = c.readOrListRegister(key)
 				case n < 7:
 					o = c.writeRegister(key, c.uniqueID())
 				case n < 8:
@@ -53,6 +53,22 @@ func Registers(clients, keys int) Workload {
 			}
 		}
 	}
+}
+
+// readOrListRegister sometimes takes the absence of a key from a listing, which must be as reliable as a read.
+func (c *Cluster) readOrListRegister(key string) operation {
+	if c.Rand.IntN(3) > 0 {
+		return c.readRegister(key)
+	}
+	o := operation{kind: opRead}
+	o.attempt = c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
+		page, err := e.Keys(ctx, coord.KeysRequest{Tenant: Tenant, Prefix: key, End: key + "\x01", Limit: 2})
+		if err == nil && len(page.Keys) > 0 {
+			o.found, err = read(ctx, e, key)
+		}
+		return err
+	})
+	return o
 }
 
 func (c *Cluster) readRegister(key string) operation {
@@ -172,7 +188,7 @@ func Expiries(keys int) Workload {
 				_, a := c.update(key, id, func(string) (coord.Mutation, string) { return expired, "" })
 				o = operation{kind: opWrite, attempt: a}
 			default:
-				o = c.readRegister(key)
+				o = c.readOrListRegister(key)
 			}
 			c.clients.history.add(key, o)
 		})

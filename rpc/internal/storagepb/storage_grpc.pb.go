@@ -27,6 +27,7 @@ const (
 	StorageService_Sizes_FullMethodName         = "/pairdb.storage.v1.StorageService/Sizes"
 	StorageService_Strip_FullMethodName         = "/pairdb.storage.v1.StorageService/Strip"
 	StorageService_Scan_FullMethodName          = "/pairdb.storage.v1.StorageService/Scan"
+	StorageService_Hide_FullMethodName          = "/pairdb.storage.v1.StorageService/Hide"
 	StorageService_Checksums_FullMethodName     = "/pairdb.storage.v1.StorageService/Checksums"
 	StorageService_Catalog_FullMethodName       = "/pairdb.storage.v1.StorageService/Catalog"
 	StorageService_Floors_FullMethodName        = "/pairdb.storage.v1.StorageService/Floors"
@@ -74,6 +75,8 @@ type StorageServiceClient interface {
 	Strip(ctx context.Context, in *StripRequest, opts ...grpc.CallOption) (*StripResponse, error)
 	// Scan returns a page of keys. It carries several calls, which the fields of the request tell apart.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
+	// Hide lets the node's listings skip dead names. It needs cluster version 6.
+	Hide(ctx context.Context, in *HideRequest, opts ...grpc.CallOption) (*HideResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(ctx context.Context, in *ChecksumsRequest, opts ...grpc.CallOption) (*ChecksumsResponse, error)
 	// Catalog changes and reads the node's copy of the topology and the tenant records.
@@ -176,6 +179,16 @@ func (c *storageServiceClient) Scan(ctx context.Context, in *ScanRequest, opts .
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ScanResponse)
 	err := c.cc.Invoke(ctx, StorageService_Scan_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *storageServiceClient) Hide(ctx context.Context, in *HideRequest, opts ...grpc.CallOption) (*HideResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HideResponse)
+	err := c.cc.Invoke(ctx, StorageService_Hide_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -377,6 +390,8 @@ type StorageServiceServer interface {
 	Strip(context.Context, *StripRequest) (*StripResponse, error)
 	// Scan returns a page of keys. It carries several calls, which the fields of the request tell apart.
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
+	// Hide lets the node's listings skip dead names. It needs cluster version 6.
+	Hide(context.Context, *HideRequest) (*HideResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error)
 	// Catalog changes and reads the node's copy of the topology and the tenant records.
@@ -438,6 +453,9 @@ func (UnimplementedStorageServiceServer) Strip(context.Context, *StripRequest) (
 }
 func (UnimplementedStorageServiceServer) Scan(context.Context, *ScanRequest) (*ScanResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Scan not implemented")
+}
+func (UnimplementedStorageServiceServer) Hide(context.Context, *HideRequest) (*HideResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Hide not implemented")
 }
 func (UnimplementedStorageServiceServer) Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Checksums not implemented")
@@ -600,6 +618,24 @@ func _StorageService_Scan_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(StorageServiceServer).Scan(ctx, req.(*ScanRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _StorageService_Hide_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HideRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(StorageServiceServer).Hide(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: StorageService_Hide_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(StorageServiceServer).Hide(ctx, req.(*HideRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -896,6 +932,10 @@ var StorageService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Scan",
 			Handler:    _StorageService_Scan_Handler,
+		},
+		{
+			MethodName: "Hide",
+			Handler:    _StorageService_Hide_Handler,
 		},
 		{
 			MethodName: "Checksums",

@@ -68,6 +68,16 @@ func (t *Table) EndIntervals(keyspace string, since coord.Since) {
 	t.size.Store(int64(len(t.byKey) + len(t.intervals)))
 }
 
+// Overlaps reports whether a transaction has claimed an interval that has one of some names.
+func (t *Table) Overlaps(keyspace string, names coord.Interval) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	return slices.ContainsFunc(t.intervals[keyspace], func(i interval) bool {
+		return now.Before(i.ends) && i.Overlaps(names)
+	})
+}
+
 // covering returns the earliest claim on an interval that contains a key. The caller holds mu.
 func (t *Table) covering(key *coord.Position, now time.Time) coord.Priority {
 	// No range has these keys. A claim on a transaction record would hold back the commit of the claimant itself.

@@ -28,6 +28,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/backfill"
+	"github.com/pairdb/coordinator/backends/pebble/internal/gaps"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -75,7 +76,7 @@ func (x *Index) LoseRecords(b *layout.Batch) {
 
 // Put sets the entry of a record that a batch writes.
 func (x *Index) Put(b *layout.Batch, p *coord.Position, head []byte) {
-	x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
+	x.key = AppendEntry(x.key[:0], p.Keyspace, p.Key)
 	keyEnd := len(x.key)
 	x.key = binary.BigEndian.AppendUint64(x.key, uint64(p.Token))
 	x.key = binary.AppendUvarint(x.key, x.generation.Load())
@@ -85,13 +86,13 @@ func (x *Index) Put(b *layout.Batch, p *coord.Position, head []byte) {
 
 // Remove removes the entry of a record that a batch removes.
 func (x *Index) Remove(b *layout.Batch, p *coord.Position) {
-	x.key = appendEntry(x.key[:0], p.Keyspace, p.Key)
+	x.key = AppendEntry(x.key[:0], p.Keyspace, p.Key)
 	b.Remove(x.key)
 }
 
 // RemoveRange removes a keyspace's entries from one name up to but not including another. None may have a record.
 func (x *Index) RemoveRange(b *layout.Batch, keyspace, start, end string) {
-	b.Keep(b.DeleteRange(appendEntry(nil, keyspace, start), appendEntry(nil, keyspace, end), nil))
+	b.Keep(b.DeleteRange(AppendEntry(nil, keyspace, start), AppendEntry(nil, keyspace, end), nil))
 }
 
 // KeyspaceAfter returns the next higher keyspace that has entries, or "".
@@ -100,7 +101,7 @@ func (x *Index) KeyspaceAfter(r pebble.Reader, keyspace string) (string, error) 
 	if !x.Complete() {
 		return "", coord.ErrIndexIncomplete
 	}
-	it, err := layout.NewIter(r, above(appendEntry(nil, keyspace, "")), []byte{layout.Name + 1})
+	it, err := layout.NewIter(r, above(AppendEntry(nil, keyspace, "")), []byte{layout.Name + 1})
 	if err != nil {
 		return "", err
 	}
@@ -137,9 +138,22 @@ func (x *Index) HasHead(value []byte) bool {
 // Visitor receives an entry. The head is valid only during the call, and is nil if only the record can tell.
 type Visitor func(at coord.Position, head []byte) (more bool, err error)
 
-func appendEntry(dst []byte, keyspace, key string) []byte {
+// AppendEntry appends the Pebble key of a name.
+func AppendEntry(dst []byte, keyspace, key string) []byte {
 	return append(append(append(append(dst, layout.Name), keyspace...), 0), key...)
 }
+
+// Entries returns the Pebble keys of some names.
+func Entries(keyspace string, names coord.Interval) gaps.Interval {
+	return gaps.Interval{Low: AppendEntry(nil, keyspace, names.Low), High: AppendEntry(nil, keyspace, names.High)}
+}
+
+// Of is the inverse of Entries.
+func Of(keyspace string, entries gaps.Interval) coord.Interval {
+	return coord.Interval{Low: string(nameOf(keyspace, entries.Low)), High: string(nameOf(keyspace, entries.High))}
+}
+
+func nameOf(keyspace string, entry []byte) []byte { return entry[len(keyspace)+2:] }
 
 // above returns the lowest Pebble key above all keys with a prefix. The prefix contains a byte below 0xff.
 func above(prefix []byte) []byte {
@@ -150,9 +164,9 @@ func above(prefix []byte) []byte {
 	return append(prefix[:n-1:n-1], prefix[n-1]+1)
 }
 
-// bounds returns the entries that a listing has still to visit, from lower up to but not including upper.
-func bounds(req *coord.ListRequest) (lower, upper []byte) {
-	entry := func(key string) []byte { return appendEntry(nil, req.Keyspace, key) }
+// bounds returns the entries that a listing has still to visit.
+func bounds(req *coord.ListRequest) gaps.Interval {
+	entry := func(key string) []byte { return AppendEntry(nil, req.Keyspace, key) }
 	lowers := [][]byte{entry(req.Prefix), entry(req.Start)}
 	uppers := [][]byte{above(entry(req.Prefix))}
 	if req.End != "" {
@@ -163,25 +177,63 @@ func bounds(req *coord.ListRequest) (lower, upper []byte) {
 	} else if req.After != nil {
 		lowers = append(lowers, append(entry(req.After.Key), 0))
 	}
-	return slices.MaxFunc(lowers, bytes.Compare), slices.MinFunc(uppers, bytes.Compare)
+	return gaps.Interval{Low: slices.MaxFunc(lowers, bytes.Compare), High: slices.MinFunc(uppers, bytes.Compare)}
+}
+
+// Covered returns the entries that a page of a listing has passed. next is its coord.ScanPage.Next.
+func Covered(req *coord.ListRequest, next *coord.Position) gaps.Interval {
+	entries := bounds(req)
+	switch {
+	case next == nil:
+	case req.Order == coord.ByNameReversed:
+		entries.Low = AppendEntry(nil, req.Keyspace, next.Key)
+	default:
+		entries.High = AppendEntry(nil, req.Keyspace, next.Key)
+	}
+	return entries
 }
 
 // Walk passes the entries of a listing by name to visit, in order, until visit returns false or fails.
 // A prefix that visit adds to req.Skip applies from the next key on.
 // Walk fails with coord.ErrIndexIncomplete unless the index is complete.
 func (x *Index) Walk(r pebble.Reader, req *coord.ListRequest, visit Visitor) error {
+	return x.WalkAround(r, req, nil, visit)
+}
+
+// WalkAround is like Walk, but leaves out the entries in some gaps.
+func (x *Index) WalkAround(r pebble.Reader, req *coord.ListRequest, around gaps.List, visit Visitor) error {
 	if !x.Complete() {
 		return coord.ErrIndexIncomplete
 	}
-	lower, upper := bounds(req)
-	if bytes.Compare(lower, upper) >= 0 {
+	entries := bounds(req)
+	if entries.Empty() {
 		return nil
 	}
-	it, err := layout.NewIter(r, lower, upper)
+	it, err := layout.NewIter(r, entries.Low, entries.High)
 	if err != nil {
 		return err
 	}
 	defer it.Close()
+
+	around = around.Within(entries)
+	for i := range len(around) + 1 {
+		if req.Order == coord.ByNameReversed {
+			i = len(around) - i
+		}
+		part := around.Part(entries, i)
+		if part.Empty() {
+			continue
+		}
+		it.SetBounds(part.Low, part.High)
+		if more, err := x.walkPart(it, req, visit); err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}
+
+// walkPart passes the entries within the bounds of an iterator to visit, and reports whether visit wants more.
+func (x *Index) walkPart(it *pebble.Iterator, req *coord.ListRequest, visit Visitor) (bool, error) {
 	first := it.First
 	next := it.NextPrefix // Next would step through every overwritten entry of a hot key that Pebble still holds.
 	pass := func(prefix []byte) bool { return it.SeekGE(above(prefix)) }
@@ -192,22 +244,22 @@ func (x *Index) Walk(r pebble.Reader, req *coord.ListRequest, visit Visitor) err
 	}
 	var names nameBuffer
 	for valid := first(); valid; {
-		key := names.add(it.Key()[len(req.Keyspace)+2:])
+		key := names.add(nameOf(req.Keyspace, it.Key()))
 		if i := slices.IndexFunc(req.Skip, func(prefix string) bool { return strings.HasPrefix(key, prefix) }); i >= 0 {
-			valid = pass(appendEntry(nil, req.Keyspace, req.Skip[i]))
+			valid = pass(AppendEntry(nil, req.Keyspace, req.Skip[i]))
 			continue
 		}
 		at, head, err := x.decode(req.Keyspace, key, it.Value())
 		if err != nil {
-			return err
+			return false, err
 		}
 		more, err := visit(at, head)
 		if err != nil || !more {
-			return err
+			return false, err
 		}
 		valid = next()
 	}
-	return layout.Explain(it.Error())
+	return true, layout.Explain(it.Error())
 }
 
 // nameBuffer lets the names of a walk share a few allocations. A name that is kept holds on to its neighbours.
@@ -237,7 +289,7 @@ func (x *Index) WalkHeads(r pebble.Reader, from coord.Position, visit Visitor) e
 	if !x.Heads.Complete() {
 		return coord.ErrIndexIncomplete
 	}
-	it, err := layout.NewIter(r, appendEntry(nil, from.Keyspace, from.Key), []byte{layout.Name + 1})
+	it, err := layout.NewIter(r, AppendEntry(nil, from.Keyspace, from.Key), []byte{layout.Name + 1})
 	if err != nil {
 		return err
 	}

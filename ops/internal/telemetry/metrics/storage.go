@@ -62,6 +62,9 @@ func (w *Writer) storage(s coord.NodeStats) {
 	w.Gauge("storage_tree_bytes", "Size of the tables in use.", float64(s.TableBytes))
 	w.Gauge("storage_name_index_complete", "1 once the node can list keys in the order of their names, else 0.",
 		oneIf(s.IndexedByName))
+	w.Counter("storage_gap_skipped_names_total", "Deleted and expired names that listings have skipped (an estimate).",
+		s.Gaps.SkippedNames)
+	w.Gauge("storage_gap_bytes", "Memory of the intervals of dead names that listings skip.", float64(s.Gaps.Bytes))
 	w.jobs("storage_job_progress_ratio", s.Jobs)
 	w.Gauge("storage_snapshots_open", "Snapshots that backups are reading.", float64(s.Snapshots.Open))
 	w.Counter("storage_snapshots_total", "Snapshots taken for backups.", s.Snapshots.Taken)

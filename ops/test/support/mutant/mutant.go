@@ -384,3 +384,22 @@ const (
 	StaleRingUntyped   Bug = "the error for an outdated ring arrives without its type"
 	ForgottenIsUntyped Bug = "the error for forgotten changes arrives without its kind"
 )
+
+// Gaps of dead names.
+const (
+	SkipsTombstones     Bug = "a node's listings skip its tombstones unasked"
+	SkipsIfAllRespond   Bug = "a listing ignores tombstones if all nodes have responded"
+	HidesUnsettled      Bug = "a listing reports dead names before it has read them"
+	HidesOnOldReplicas  Bug = "a listing reports a dead name that only the old replicas have"
+	HidesUndecided      Bug = "a listing reports an expired value whose renewal is undecided"
+	TrustsStripped      Bug = "a listing takes a stripped value for settled"
+	HidesByOneClock     Bug = "a node hides a value that is live by its own clock"
+	HidesAnyTombstone   Bug = "a node hides another tombstone than the reported one"
+	InsertKeepsGap      Bug = "a new name does not split its gap"
+	DeleteKeepsGap      Bug = "a new tombstone does not split its gap"
+	SplitsInMemory      Bug = "a restart brings back gaps without their splits"
+	GapIsAVote          Bug = "a node that has skipped a name counts as a holder of its tombstone"
+	CheckTrustsNewGap   Bug = "the check of a range passes although a gap has grown"
+	CheckIgnoresRestart Bug = "the check of a range compares the gaps of two incarnations"
+	GapIgnoresClaim     Bug = "a gap keeps growing in a range that a transaction has claimed"
+)
