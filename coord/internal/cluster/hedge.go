@@ -148,6 +148,7 @@ func (s *MemberScan) hedgeDelay(ctx context.Context, majority []*Peer, limit int
 	if limit >= largePage {
 		least = s.SilentAfter / 2
 	}
+	least = max(least, HedgeAfter(majority, len(majority))) // No page arrives sooner than a read.
 
 	// If even the fastest node is slow, the cause is load, and asking more nodes would add to that.
 	usual := majority[0].pages.Waited()

@@ -38,8 +38,11 @@ const (
 	maxPage   = 2048
 	// spareNames is how many names a repeated scan asks for beyond those that it knows.
 	spareNames = 8
-	// restartAfter is the number of newly hidden names after which a scan begins again.
-	restartAfter = 8 * maxPage
+	// maxHidden is how many newly hidden names the scans of a transaction keep together, before they begin again.
+	maxHidden = 8 * maxPage
+	// maxHidingScans limits the scans of a range that hide names before their end. Each fails the next check, and
+	// nodes that are short of memory may never keep all gaps.
+	maxHidingScans = 2
 	// pageGrowth is the factor by which the pages grow while dead keys fill them.
 	pageGrowth = 8
 	// readWindow is how many keys a scan reads on their own at once.
@@ -65,6 +68,8 @@ type Request struct {
 	coord.RangeAccess
 	// ReadOptions has the time at which expiry is judged, and the claim on the span.
 	protocol.ReadOptions
+	// OtherRanges is the number of further ranges that share the limit of Grown.
+	OtherRanges int
 	// Previous is an earlier result for the same range and limit, or nil. Its values are not fetched again.
 	Previous *Span
 	// Grown receives the number of names, and the bytes of names and values, that each page adds to the span.
@@ -81,6 +86,8 @@ type Span struct {
 
 	gaps     cluster.SkippedGaps // gaps are those of this scan and of the earlier ones.
 	gapsGrew bool                // gapsGrew is set if a skipped gap may be newer than Request.Previous.
+	// hidingScans counts the scans up to this one that have hidden names before their end.
+	hidingScans int
 }
 
 // Confirms reports whether the previous scan has covered all names of s, and found the same version of each.
@@ -158,6 +165,9 @@ func (x Scanner) Scan(ctx context.Context, req Request) (*Span, error) {
 			page = s.firstPage()
 		}
 	}
+	if s.hidden > 0 || s.restartedAt != nil {
+		s.span.hidingScans++
+	}
 
 	// The pages have brought the nodes' clocks, and a wrong clock would have hidden values as expired.
 	if err := x.Cluster.Clock.CheckAll(wall, started); err != nil {
@@ -171,15 +181,19 @@ func (x Scanner) newScan(req Request) *scan {
 	s.room.Store(int64(req.ValueBytes))
 	if req.Previous != nil {
 		s.span.gaps = maps.Clone(req.Previous.gaps) // The next scan may ask a node that this one spares.
+		s.span.hidingScans = req.Previous.hidingScans
 	}
 	return s
 }
 
 func (s *scan) complete() bool { return s.live >= s.Limit || s.span.Whole }
 
+// hiddenShare returns the scan's share of maxHidden.
+func (s *scan) hiddenShare() int { return maxHidden / (1 + s.OtherRanges) }
+
 // shouldRestart reports whether a new scan would be much shorter, and so stay within coord.MaxScannedNames.
 func (s *scan) shouldRestart(order coord.Order, next *coord.Position) bool {
-	if s.hidden < restartAfter || s.complete() {
+	if s.hidden < s.hiddenShare() || s.complete() {
 		return false
 	}
 	// Nodes need not hide anything. Each scan must come further than the last, so that the limit is reached then.
@@ -289,7 +303,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 // check. So a few names wait for the check that passes.
 func (s *scan) reportDead(ctx context.Context, nodes []*cluster.Peer, keyspace string) {
 	switch ready := s.dead.Ready(); {
-	case ready >= maxPage:
+	case ready >= min(maxPage, s.hiddenShare()) && s.span.hidingScans < maxHidingScans:
 		s.dead.ReportAndWait(ctx, nodes, keyspace)
 		s.hidden += ready
 	case ready > 0 && s.complete() && s.span.Confirms(s.Previous) && !s.span.ExpiredSince(s.Previous):

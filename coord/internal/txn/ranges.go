@@ -72,6 +72,7 @@ func (b *batch) scanDuring(options protocol.ReadOptions, onKeys func() error) er
 		}
 		req := rangescan.Request{
 			Tenant: b.tenant, RangeAccess: *s.access, ReadOptions: options, Previous: s.span, Grown: size.grow,
+			OtherRanges: len(b.ranges) - 1,
 		}
 		req.Limit = s.limit
 		scans.Go(panics.Guard(func() error { return s.take(b.m.options.Scan(ctx, req)) }))

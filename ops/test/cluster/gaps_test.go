@@ -379,7 +379,7 @@ func readJobs(c *cluster.Cluster) (int, error) {
 	return len(found), err
 }
 
-func TestRangescan_TenKeysTakeShortScansOnceTheDeadNamesAreHidden(t *testing.T) {
+func TestRangescan_TenKeysTakeTwoShortScansOnceTheDeadNamesAreHidden(t *testing.T) {
 	scenario{steadyCluster(), func(c *cluster.Cluster) {
 		fillQueue(c, 300)
 		_, err := readJobs(c)
@@ -390,7 +390,8 @@ func TestRangescan_TenKeysTakeShortScansOnceTheDeadNamesAreHidden(t *testing.T) 
 		c.Must(err)
 		expect(c, "jobs", jobs, 10)
 		expect(c, "scans that need an RPC", cost.longScans.Load(), 0)
-		expect(c, "names in each scan", cost.names.Load()/cost.scans.Load(), 10)
+		expect(c, "scans", cost.scans.Load(), 2*2)
+		expect(c, "names", cost.names.Load(), 2*2*10)
 	}}.run(t)
 }
 
@@ -410,6 +411,32 @@ func TestRangescan_HiddenNamesDoNotCountForTheLimit(t *testing.T) {
 		jobs, err := readJobs(c)
 		c.Must(err)
 		expect(c, "jobs", jobs, 10)
+
+		n.Restart()
+		var tenths []*coord.RangeAccess
+		for first := 0; first <= coord.MaxScannedNames; first += 5000 {
+			tenths = append(tenths, &coord.RangeAccess{Start: job(first), End: job(first + 5000), Limit: 1})
+		}
+		_, err = c.Engine().Transactions.Transact(c.Context(), cluster.OnRanges(nil, nil, tenths...))
+		expectError(c, "with several ranges, after a restart", err, nil)
+	}}.run(t)
+}
+
+// Each report makes a gap grow, and so fails the next check, but leaves as much to report.
+func TestRangescan_RangeStopsReportingToANodeThatHidesLittle(t *testing.T) {
+	scenario{singleNode(), func(c *cluster.Cluster) {
+		fillQueue(c, 2500)
+		n := c.Node("n1")
+		var reports atomic.Int64
+		hideFew := func(ctx context.Context, h coord.Header, req coord.HideRequest) (coord.Done, error) {
+			reports.Add(1)
+			req.Settled = req.Settled[:128]
+			return coord.Ask(ctx, n.Store(), h, req)
+		}
+		n.Intercept(cluster.Override(n.Store(), hideFew))
+		_, err := readJobs(c)
+		c.Must(err)
+		expect(c, "reports, with that of the last check", reports.Load(), 3)
 	}}.run(t)
 }
 

@@ -42,13 +42,17 @@ const gapBytes = 160
 
 func (g *Gap) size() int { return gapBytes + len(g.Low) + len(g.High) }
 
-// longGap is the number of names from which all gaps are worth the same.
-const longGap = 256
+// Among gaps of at least longGap names, one that has grown in a later period is worth more. Otherwise a full set would
+// keep the gaps of last year, and refuse the first part of each new one. Without periods, the gaps of one range would
+// evict each other in every scan.
+const (
+	longGap = 256
+	period  = 10 * time.Minute
+)
 
 // compareWorth orders gaps by the harm of forgetting them.
 func compareWorth(a, b *Gap) int {
-	if min(a.Names, b.Names) >= longGap {
-		// Otherwise a full set would keep the gaps of last year, and refuse the first part of each new one.
+	if min(a.Names, b.Names) >= longGap && a.Grew/period != b.Grew/period {
 		return cmp.Compare(a.Grew, b.Grew)
 	}
 	// Keys that are appended within a gap halve its estimate until nothing is left. The slivers between those keys

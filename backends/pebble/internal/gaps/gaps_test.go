@@ -2,7 +2,9 @@ package gaps
 
 import (
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 )
 
 func between(low, high string) Interval { return Interval{[]byte(low), []byte(high)} }
@@ -31,7 +33,7 @@ func TestFullSetOfOldGapsAdmitsALongOne(t *testing.T) {
 	for i := range 100 {
 		s.Add("t", numbered(i), 1_000_000, 1)
 	}
-	s.Add("t", numbered(100), longGap, 2)
+	s.Add("t", numbered(100), longGap, period)
 	if !hides(s, "t", numbered(100)) {
 		t.Error("the new gap was refused")
 	}
@@ -48,5 +50,20 @@ func TestAppendsToOneQueueLeaveTheGapsOfItsNeighbours(t *testing.T) {
 		if !hides(s, "t", between(queue+"1", queue+"2")) {
 			t.Errorf("the gap of %s is gone", queue)
 		}
+	}
+}
+
+func TestRepeatedReportsLeaveAFullSetAsItIs(t *testing.T) {
+	s := NewSet(2_000, 2_000)
+	reportMissing := func(now time.Duration) List {
+		for i := range 100 {
+			if !hides(s, "t", numbered(i)) {
+				s.Add("t", numbered(i), longGap, now)
+			}
+		}
+		return s.Of("t")
+	}
+	if !slices.Equal(reportMissing(time.Second), reportMissing(2*time.Second)) {
+		t.Error("the second reports have changed the gaps")
 	}
 }
