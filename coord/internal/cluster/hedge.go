@@ -148,7 +148,8 @@ func (s *MemberScan) hedgeDelay(ctx context.Context, majority []*Peer, limit int
 	if limit >= largePage {
 		least = s.SilentAfter / 2
 	}
-	least = max(least, HedgeAfter(majority, len(majority))) // No page arrives sooner than a read.
+	// A transaction's SilentAfter is the time of a read, and a page takes longer than that.
+	least = max(least, min(2*s.SilentAfter, protocol.RequestStragglerWait/8))
 
 	// If even the fastest node is slow, the cause is load, and asking more nodes would add to that.
 	usual := majority[0].pages.Waited()

@@ -59,7 +59,7 @@ func TestPlantedBugs(t *testing.T) {
 	plant(chainSurvivesOverflow, mutant.IgnoresOverflow)
 	plant(chainListsOldLocks, mutant.ForgetsLocks)
 	plant(healingEndsSnapshots, mutant.OutlivesExcise)
-	plant(restartsEndSnapshots, mutant.UnknownIsEmpty)
+	plant(restartsEndSnapshots, mutant.UnknownIsEmpty, mutant.LostSnapshotUntyped)
 	plant(chainEndsWhenAllGoesBack, mutant.ConfirmsAnyMark)
 	plant(chainEndsWithItsTombstones, mutant.ForgetsDrops)
 	plant(olderDiskIsRebuilt, mutant.OlderDiskVotes)
@@ -86,7 +86,7 @@ func TestPlantedBugs(t *testing.T) {
 	plant(collectionNeedsAMajority, mutant.ReliesOnStore)
 	plant(lostDisksAreRebuiltTogether, mutant.RebuildsWaitForEachOther)
 	plant(unrecordedKeyspaceIsKept, mutant.AbsenceDeletes)
-	plant(watchResyncsAfterGap, mutant.GapsIgnored, mutant.ForgottenIsUntyped)
+	plant(watchResyncsAfterGap, mutant.GapsIgnored)
 	plant(unfinishedDeleteIsNotHidden, mutant.SkipsTombstones, mutant.HidesUnsettled, mutant.HidesAnyTombstone,
 		mutant.DeleteKeepsGap, mutant.GapIsAVote)
 	plant(rivalDeletesAreSettled, mutant.SkipsIfAllRespond)

@@ -43,7 +43,7 @@ var rangeScenarios = []scenario{
 		w.a.short.Store(true)
 		expect(w, "the first key", fmt.Sprint(w.a.list(folder(1))), "map[d/9:a]")
 	}},
-	{"a scan notices a new ring", finds(mutant.ScansOldRing), func(w *world) {
+	{"a scan notices a new ring", finds(mutant.ScansOldRing, mutant.HeaderNotRead), func(w *world) {
 		w.a.list(folder(1))
 		time.Sleep(3 * time.Second)
 		w.a.Metadata.Set(cluster.Rejected)

@@ -163,7 +163,7 @@ var stampScenarios = []scenario{
 		},
 	},
 	{withStamps + "a node promises only at its epoch, and before it drops", finds(
-		mutant.AnyEpoch, mutant.HeaderNotRead, mutant.DropsAboveHorizon,
+		mutant.AnyEpoch, mutant.DropsAboveHorizon,
 	), func(w *world) {
 		end := w.firstAttempts().End()
 		epoch := w.Topology().Epoch

@@ -379,10 +379,10 @@ const (
 
 // The encoding of calls to storage nodes.
 const (
-	EpochNotSent       Bug = "the message of a call on keys lacks the epoch"
-	HeaderNotRead      Bug = "a node does not read the epoch from the message of a request"
-	StaleRingUntyped   Bug = "the error for an outdated ring arrives without its type"
-	ForgottenIsUntyped Bug = "the error for forgotten changes arrives without its kind"
+	EpochNotSent        Bug = "the message of a call on keys lacks the epoch"
+	HeaderNotRead       Bug = "a node does not read the epoch from the message of a request"
+	StaleRingUntyped    Bug = "the error for an outdated ring arrives without its type"
+	LostSnapshotUntyped Bug = "the error for a lost snapshot arrives without its kind"
 )
 
 // Gaps of dead names.
