@@ -112,7 +112,8 @@ func TestKV_FoldersCostOneKeyEach(t *testing.T) {
 			storeOn(t, fmt.Sprint("500:", i%500, "/", i), deletionAt(at+1), c.Nodes()[1:]...)
 		}
 		page := listPage(t, e, coord.KeysRequest{Prefix: "500:", Delimiter: "/", Limit: 1000})
-		if calls, _ := cost.take(); !slices.Equal(page.Prefixes, []string{"500:499/"}) || calls > 8 {
+		// The other nodes hide what the first scan has settled, so the second is repeated for their votes.
+		if calls, _ := cost.take(); !slices.Equal(page.Prefixes, []string{"500:499/"}) || calls > 3*4 {
 			t.Errorf("beside a node that has missed the deletions, %q took %d scans", page.Prefixes, calls)
 		}
 	})

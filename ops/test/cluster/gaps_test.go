@@ -400,10 +400,7 @@ func TestRangescan_HiddenNamesDoNotCountForTheLimit(t *testing.T) {
 	scenario{singleNode(), func(c *cluster.Cluster) {
 		fillQueue(c, coord.MaxScannedNames+1)
 		n := c.Node("n1")
-		ignore := func(context.Context, coord.Header, coord.HideRequest) (coord.Done, error) {
-			return coord.Done{}, nil
-		}
-		n.Intercept(cluster.Override(n.Store(), ignore))
+		n.Intercept(cluster.WithoutGaps(n.Store()))
 		_, err := readJobs(c)
 		expectError(c, "with a node that hides nothing", err, coord.ErrTransactionLimit)
 

@@ -290,6 +290,13 @@ func (r OnlyCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequ
 	return r.Replica.Ask(ctx, h, req)
 }
 
+// WithoutGaps returns a wrapper for Intercept that ignores the reports of dead names.
+func WithoutGaps(node coord.Replica) coord.Replica {
+	return Override(node, func(context.Context, coord.Header, coord.HideRequest) (coord.Done, error) {
+		return coord.Done{}, nil
+	})
+}
+
 // ListFunc sends a listing to a node.
 type ListFunc = func(context.Context, coord.ListRequest) (coord.ScanPage, error)
 

@@ -26,8 +26,9 @@ func TestEachVersionIsChargedOnce(t *testing.T) {
 		for command, values := range map[string]int64{
 			"SET k VALUE": 1, "GET k": 1, "MGET k k": 2, "SET absent VALUE XX": 1, "SETNX k 1": 1,
 			"SET k VALUE XX": 2, "APPEND k 1": 2, "EXPIRE k 10": 2,
-			"MSETNX a VALUE b 1": 3, // The record and the key get the value, and the record is fetched for its reuse.
-			"MSETNX k 1 c 1":     4, // The lock and the unlock each fetch and write the value.
+			"MSETNX x VALUE y 1": 1, "MSETNX k 1 z 1": 1, // Two keys fit into one round, and three need locks.
+			"MSETNX a VALUE b 1 d 1": 3, // The record and the key get the value, and the record is fetched again.
+			"MSETNX k 1 c 1 e 1":     4, // The lock and the unlock each fetch and write the value.
 		} {
 			s.store(coord.TypeString, []byte(largeText), "k")
 			got := s.weigh(func() { c.do(strings.Fields(strings.Replace(command, "VALUE", largeText, 1))...) })

@@ -179,7 +179,7 @@ func TestLimitsOfRanges(t *testing.T) {
 		// Sixteen ranges count each name sixteen times.
 		many := "'then': [" + strings.Repeat("{CLEAR {'prefix': 'dead/'}},", coord.MaxRanges) + "{PUT 'k'}]"
 		s.expect(many, "early", "true deleted=0 last= version=false")
-		s.seed("dead/", coord.MaxScannedNames/coord.MaxRanges+1, true)
+		s.seedDead("dead/", coord.MaxScannedNames/coord.MaxRanges+1)
 		s.expectRefusal(many, "", "at most 50000 names")
 		s.expect(many, "early", "true deleted=0 last= version=false")
 

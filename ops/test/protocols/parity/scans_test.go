@@ -24,7 +24,14 @@ import (
 const scanRate = 100
 
 func (s *site) seedKeys(prefix string, count int) { (&rangeSite{site: s}).seed(prefix, count, false) }
-func (s *site) seedDead(prefix string, count int) { (&rangeSite{site: s}).seed(prefix, count, true) }
+
+// seedDead leaves tombstones that every scan visits, as if live keys lay between them.
+func (s *site) seedDead(prefix string, count int) {
+	for _, n := range s.Nodes() {
+		n.Intercept(cluster.WithoutGaps(n.Store()))
+	}
+	(&rangeSite{site: s}).seed(prefix, count, true)
+}
 
 // costOf returns how many operations of a fully rested tenant a short request uses up, at scanRate.
 func (s *site) costOf(request func()) int {
@@ -66,7 +73,7 @@ func (c countingReplica) list(
 
 func (s *site) countScans(counts *scanCounts, nodes ...*cluster.Node) {
 	for _, n := range nodes {
-		n.Intercept(countingReplica{n.Store(), counts})
+		n.Intercept(countingReplica{cluster.WithoutGaps(n.Store()), counts})
 	}
 }
 
@@ -147,6 +154,18 @@ func TestEveryScanIsChargedForTheNamesThatItVisits(t *testing.T) {
 			if cost := s.costOf(request.send); cost < want-1 || cost > want+3 {
 				s.t.Errorf("%s costs %d operations, want about %d", request.name, cost, want)
 			}
+		}
+	})
+}
+
+func TestNamesInAGapCostNothing(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		(&rangeSite{site: s}).seed("dead/", 500, true)
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate))})
+		list := func() { c.expect("KEYS dead/* -> []") }
+		first := s.costOf(list)
+		if second := s.costOf(list); first < 19 || second > 1 {
+			s.t.Errorf("the listings cost %d and %d operations, want about 20 and 1", first, second)
 		}
 	})
 }
