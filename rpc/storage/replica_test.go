@@ -27,9 +27,7 @@ type memoryReplica struct {
 	held        map[coord.Position]coord.Version
 	fail        error // of every call
 	epoch       uint64
-	generation  uint64
 	mark        int64 // of every head and read
-	marks       []coord.LowWaterMark
 	incarnation uint64
 	clock       time.Duration
 	wall        time.Time
