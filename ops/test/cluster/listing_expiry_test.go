@@ -75,31 +75,35 @@ func (n callsForK) Do(call *coord.Call) {
 	n.Replica.Do(call)
 }
 
-// A node that has restarted cannot tell for which keys it has made promises.
+// expireAndRestart leaves 30 expired keys, and restarts some nodes. Those cannot tell any more for which keys they
+// have made promises.
+func expireAndRestart(c *cluster.Cluster, restarts int) {
+	for i := range 30 {
+		putExpiring(c, fmt.Sprint("k", i))
+	}
+	awaitStripped(c, "k29", c.Nodes()...)
+	_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+		Tenant: cluster.Tenant, Key: "other", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
+		},
+	})
+	c.Must(err)
+	time.Sleep(time.Second)
+	for _, n := range c.Nodes()[:restarts] {
+		n.Restart()
+	}
+	time.Sleep(10 * time.Second)
+}
+
 func TestKV_ListingReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
 	for order, first := range listingOrders() {
 		for restarts := range 4 {
 			name := fmt.Sprintf("%s, %d restarts", order, restarts)
 			t.Run(name, scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
-				for i := range 30 {
-					putExpiring(c, fmt.Sprint("k", i))
-				}
-				awaitStripped(c, "k29", c.Nodes()...)
-				_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
-					Tenant: cluster.Tenant, Key: "other", Update: func(coord.State, time.Time) (coord.Mutation, any) {
-						return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
-					},
-				})
-				c.Must(err)
-				time.Sleep(time.Second)
-				for _, n := range c.Nodes()[:restarts] {
-					n.Restart()
-				}
-				time.Sleep(10 * time.Second)
-
+				expireAndRestart(c, restarts)
 				var calls atomic.Int64
 				for _, n := range c.Nodes() {
-					n.Intercept(callsForK{n.Store(), &calls})
+					n.Intercept(callsForK{cluster.WithoutGaps(n.Store()), &calls})
 				}
 				expectEmptyListing(c, first)
 				time.Sleep(time.Second)
@@ -111,4 +115,26 @@ func TestKV_ListingReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
 			}}.run)
 		}
 	}
+}
+
+// The read of an expired key writes a new version, which the report of the dead name can overtake on one replica.
+// That replica then lists the name alone, until another listing has read and reported the key.
+func TestKV_ListingsStopReadingKeysThatOnlySomeNodesHide(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing}, func(c *cluster.Cluster) {
+		expireAndRestart(c, 3)
+		var calls atomic.Int64
+		for _, n := range c.Nodes() {
+			n.Intercept(callsForK{n.Store(), &calls})
+		}
+		list := func(times int) int64 {
+			for range times {
+				expectEmptyListing(c, nil)
+				time.Sleep(time.Second)
+			}
+			return calls.Swap(0)
+		}
+
+		expect(c, "the first listings read keys", list(4) > 0, true)
+		expect(c, "calls of later listings", list(10), 0)
+	}}.run(t)
 }

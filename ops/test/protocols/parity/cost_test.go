@@ -72,8 +72,10 @@ func (w weighed) Do(call *coord.Call) {
 
 func (w weighedCall) Done(call *coord.Call) {
 	w.scale.fetched.Add(int64(len(call.Held.Value)))
+	// A round reads from a majority. As with a write, the charge does not depend on the number of replicas.
+	const majority = 2
 	for _, report := range call.Reports {
-		w.scale.fetched.Add(int64(len(report.Held.Value)))
+		w.scale.fetched.Add(int64(len(report.Held.Value) / majority))
 	}
 	w.Caller.Done(call)
 }
