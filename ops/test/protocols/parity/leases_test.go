@@ -133,6 +133,11 @@ func goClient(t *testing.T, conns ...*grpc.ClientConn) *goclient.Client {
 func TestThousandLeaseWaitersCostLittleAndKeepTheirOrder(t *testing.T) {
 	withLeaseSites(t, settings{}, func(t *testing.T, a, b *leaseSite) {
 		held := a.take("first", time.Hour)
+		// Requests that await the same look-up of their tenant join the line in any order, and each that is first for
+		// a moment makes an attempt. After this read, the coordinator knows the tenant.
+		b.holder()
+		b.updates.Store(0)
+
 		var line []<-chan grant
 		for i := range 1000 {
 			line = append(line, b.wait(b.ctx, fmt.Sprint(i), time.Hour))
