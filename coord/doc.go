@@ -26,6 +26,8 @@
 //   - The backlog is what a storage node has missed: hints and dirty ranges (HintBacklog).
 //   - The horizon is the time up to which a storage node may have dropped stamped keys (ForgetRequest).
 //   - A gap is an interval of dead names that the listings of a storage node skip (HideRequest).
+//   - A term is the ordered encoding of a JSON field's value. A secondary index (Index) has an entry for each term of a
+//     key, or a mark if the terms are unknown (MarkedKey).
 //   - The reserve is the space that a storage node keeps free on its disk (Reserve). The verb has its ordinary sense,
 //     as when an attempt reserves an idempotency record.
 //

@@ -60,8 +60,12 @@ var (
 	ErrUpgradeBlocked = errors.New("the upgrade cannot be finished")
 	// ErrUpgradeUnfinished means that a request needs a higher cluster version than the cluster has.
 	ErrUpgradeUnfinished = errors.New("the upgrade of the cluster is not finished")
-	// ErrIndexIncomplete means that a storage node cannot scan by name yet, and may respond later.
-	ErrIndexIncomplete = fmt.Errorf("%w: it is still building its index by name", ErrReplicaUnavailable)
+	// ErrIndexNotFound means that no secondary index fits a query, or that there is none with a definition.
+	ErrIndexNotFound = errors.New("index not found")
+	// ErrIndexBuilding means that too few storage nodes have built the index for a query. A retry can succeed.
+	ErrIndexBuilding = errors.New("the index is being built")
+	// ErrIndexIncomplete means that a storage node lacks the index for a scan, and may respond later.
+	ErrIndexIncomplete = fmt.Errorf("%w: it is still building its index", ErrReplicaUnavailable)
 	// ErrSnapshotLost means that a storage node no longer has a snapshot, or that too few nodes have the snapshot.
 	ErrSnapshotLost = errors.New("snapshot lost")
 	// ErrNotInSnapshot means that too few replicas of a tenant have taken part in a snapshot. A retry cannot help.

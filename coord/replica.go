@@ -323,6 +323,7 @@ type NodeDescription struct {
 	LostGeneration uint64
 	// ErasedBefore is a time in Unix nanoseconds, or 0. No file of the node holds a value that has died before it.
 	ErasedBefore int64
+	Indexes      []IndexProgress // Indexes has the secondary indexes that the node knows.
 }
 
 // Moment is a reading of a storage node's Heartbeat.Clock in one incarnation of the node.

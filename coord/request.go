@@ -181,6 +181,7 @@ type KeysPage struct {
 	Prefixes []string      // Prefixes has the folders with a live key, in the order of the listing.
 	// PartitionBy is the tenant's rule, with which a caller can compute the position of a listed key.
 	PartitionBy ring.PartitionRule
+	Visited     int // Visited counts the names that the nodes have passed for the page, listed or not.
 }
 
 // KeyMetadata describes a value.

@@ -54,7 +54,7 @@ const HeadBytes = 64
 
 // Usage is what a tenant keeps on disk, in bytes. A key that clients cannot read also counts HeadBytes of metadata.
 type Usage struct {
-	Live              int64 // Live counts the names and values of the keys that clients can read.
+	Live              int64 // Live counts the names, values and index entries of the keys that clients can read.
 	LeasesAndReceipts int64
 	// Tombstones counts the names of deleted and expired keys, and of absent keys that were locked.
 	Tombstones int64

@@ -40,6 +40,8 @@ type Topology struct {
 	Migrations []Migration `json:"migrations,omitempty"`
 	// Idempotency names the cluster's idempotency store.
 	Idempotency IdempotencyStores `json:"idempotency,omitzero"`
+	// Indexes are the secondary indexes, oldest first. They need ClusterVersion6, and change without the epoch.
+	Indexes []Index `json:"indexes,omitempty"`
 }
 
 // encodedTopology is the stored form of a Topology. Format is the cluster version of the topology's epoch.

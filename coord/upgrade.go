@@ -31,8 +31,8 @@ const ClusterVersion4 ClusterVersion = 4
 // in one multi-key round, and storage nodes can form groups.
 const ClusterVersion5 ClusterVersion = 5
 
-// ClusterVersion6 is the cluster version of release 0.6.0. With it, a multi-key round carries larger values, and
-// listings skip gaps of dead names.
+// ClusterVersion6 is the cluster version of release 0.6.0. With it, a multi-key round carries larger values,
+// listings skip gaps of dead names, and storage nodes keep secondary indexes.
 const ClusterVersion6 ClusterVersion = 6
 
 const epochsPerVersion = 1_000_000_000

@@ -13,7 +13,7 @@ const module = "github.com/pairdb/coordinator/"
 func TestArrowsPointOneWay(t *testing.T) {
 	const (
 		contract = ".coord coord/acceptor coord/backoff coord/guard coord/headcodec " +
-			"coord/idempotency coord/keyname coord/panics coord/workers ring"
+			"coord/idempotency coord/keyname coord/panics coord/term coord/workers ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster coord/internal/witness"
 		tools     = contract + " rpc/collection rpc/coordinatorpb rpc/client rpc/auth rpc/entry ops/internal"
@@ -41,6 +41,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/gc", knowledge + " coord/internal/prune coord/internal/receipt"},
 		{"coord/internal/horizon", knowledge},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
+		{"coord/internal/query", knowledge},
 		{"coord/internal/rangescan", knowledge},
 		{"coord/internal/txn", knowledge + " coord/internal/receipt coord/internal/rangescan"},
 		{"coord/internal", knowledge + " coord/internal/handoff coord/internal/kv"},

@@ -1,0 +1,154 @@
+package coord
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// The following limits apply to secondary indexes.
+const (
+	MaxIndexes       = 256 // MaxIndexes bounds the definitions of a cluster.
+	MaxIndexesPerKey = 16
+	MaxIndexFields   = 4
+	MaxAlternatives  = 32   // MaxAlternatives bounds the values of the condition "in".
+	MaxMarks         = 1024 // MaxMarks bounds ScanPage.Marks.
+)
+
+// TenantPattern selects present and future tenants: by an id, or by the beginning of their ids and a "*".
+type TenantPattern string
+
+// Match reports whether the pattern selects a tenant.
+func (p TenantPattern) Match(id string) bool {
+	if beginning, open := strings.CutSuffix(string(p), AllTenants); open {
+		return strings.HasPrefix(id, beginning)
+	}
+	return id == string(p)
+}
+
+// Check returns an ErrInvalidRequest if the pattern is malformed.
+func (p TenantPattern) Check() error {
+	beginning := strings.TrimSuffix(string(p), AllTenants)
+	printable := utf8.ValidString(beginning) && !strings.ContainsFunc(beginning, unicode.IsControl)
+	if p == "" || len(beginning) > MaxTenantBytes || !printable || strings.Contains(beginning, AllTenants) {
+		return fmt.Errorf(`%w: tenants is %.64q, want a tenant's id, a pattern such as "shop-*", or "*"`,
+			ErrInvalidRequest, string(p))
+	}
+	return nil
+}
+
+// Index defines a secondary index on fields of JSON values. It is a local index: each storage node indexes the records
+// that it holds. Package term checks a definition, and makes its entries. An Index is immutable.
+type Index struct {
+	Tenants TenantPattern `json:"tenants"`
+	// Prefix selects the keys. A part "*/" stands for any one part of a key, and each such part has its own entries.
+	Prefix string   `json:"prefix"`
+	Fields []string `json:"fields"` // Fields are paths such as address.city, or tags[] for an array's elements.
+}
+
+// IndexID is a hash of a definition and of the format of its entries, and is never 0. So no node can respond for
+// another definition than the coordinator's.
+type IndexID uint64
+
+// indexFormat must rise with every change of what package term makes of a value.
+const indexFormat = 1
+
+// ID returns the id of the index.
+func (x *Index) ID() IndexID {
+	text := append(make([]byte, 0, 128), indexFormat)
+	text = append(append(text, x.Tenants...), 0)
+	text = append(append(text, x.Prefix...), 0)
+	for _, field := range x.Fields {
+		text = append(append(text, field...), 0)
+	}
+	return max(IndexID(hashOf(text)), 1)
+}
+
+// PrefixOf returns the concrete prefix of a key: its beginning that matches Prefix, such as "user/7/order/" for
+// "user/*/order/". The result ok is false if there is none.
+func (x *Index) PrefixOf(key string) (prefix string, ok bool) {
+	rest := key
+	for pattern := x.Prefix; ; {
+		literal, more, wildcard := strings.Cut(pattern, "*/")
+		if rest, ok = strings.CutPrefix(rest, literal); !ok {
+			return "", false
+		}
+		if !wildcard {
+			return key[:len(key)-len(rest)], true
+		}
+		if _, rest, ok = strings.Cut(rest, "/"); !ok {
+			return "", false
+		}
+		pattern = more
+	}
+}
+
+// String names the index among those of one tenant, as in "order/ status placed".
+func (x *Index) String() string { return shellWords(append([]string{x.Prefix}, x.Fields...)...) }
+
+// Command returns the command line with a verb, create or delete, for the index.
+func (x *Index) Command(verb string) string {
+	return fmt.Sprintf("coordinator index %s -tenants %s %s", verb, shellWords(string(x.Tenants)), x)
+}
+
+// shellWords joins words, and quotes those that a POSIX shell could change.
+func shellWords(words ...string) string {
+	special := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-:", r)
+	}
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		if word == "" || strings.ContainsFunc(word, special) {
+			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(quoted, " ")
+}
+
+// IndexProgress is the state of a secondary index on one storage node.
+type IndexProgress struct {
+	ID       IndexID
+	Complete bool
+	Done     float64 // Done estimates which part of the build is finished, from 0 to 1.
+	Keys     int64   // Keys counts the keys that have entries so far.
+	Crowded  int64   // Crowded counts the keys that have a mark instead, which every query reads.
+	Bytes    int64   // Bytes is the size of the entries, as quotas count it.
+	Stuck    string  // Stuck is why the last step of the build has failed, or empty. It names no key and no value.
+}
+
+// IndexRequest is a brief listing of the entries of a secondary index, with the marks of the same instant.
+// It fails with ErrIndexIncomplete if the node lacks the definition, or has not built the index for the keyspace.
+//
+// Prefix is the concrete prefix (see Index.PrefixOf). Entries take the place of names: the keys of the items, of After
+// and of ScanPage.Next, and also Start and End, are results of EntryName. Skip, Delimiter and SkipsGaps do not apply.
+type IndexRequest struct {
+	ListRequest
+	Index IndexID
+	// Fixed has the alternatives for the terms of the index's first fields. The page merges their entries, whose names
+	// lack these terms. A single empty alternative fixes no field.
+	Fixed []string
+}
+
+// Check implements NodeRequest.
+func (r IndexRequest) Check() error {
+	if r.Index == 0 || len(r.Fixed) == 0 || !r.Brief || r.Order == ByToken {
+		return malformed("a listing of entries needs an index and its fixed terms, and is brief and by name")
+	}
+	return cmp.Or(checkCount("alternatives", len(r.Fixed), MaxAlternatives), r.ListRequest.Check())
+}
+
+// EntryName returns the place of a key's entry, given the terms of the fields that are not fixed.
+// The names of entries sort by term, and then by key.
+func EntryName(terms, key string) string { return terms + "\x00" + key }
+
+// KeyOfEntry returns the key in a result of EntryName. No key contains NUL.
+func KeyOfEntry(name string) string { return name[strings.LastIndexByte(name, 0)+1:] }
+
+// MarkedKey is a key whose terms a node's entries do not show.
+type MarkedKey struct {
+	Position
+	Locked bool // Locked is false if the key is crowded (see term.Entries), or its record is damaged.
+}

@@ -1,0 +1,139 @@
+package term
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
+)
+
+// A key is crowded in an index if its array has more than MaxElements elements, or if its entries would have more than
+// maxEntriesBytes. That bounds what one write costs a node.
+const (
+	MaxElements     = 256
+	maxEntriesBytes = 128 << 10
+)
+
+// Entries are the terms under which an index has one value. The zero value has none.
+type Entries struct {
+	// Each of Elements gives one entry, whose term begins with Before and ends with After. Elements is sorted.
+	// An index without an array has a single one.
+	Before, After string
+	Elements      []string
+	// Crowded is set if there would be too many entries. There are none then, and every query must read the key.
+	Crowded bool
+}
+
+// Entries returns the entries of a key with this document, in an index on some fields.
+func (d *Document) Entries(key string, fields []string) Entries {
+	array := slices.IndexFunc(fields, IsArray)
+	if array < 0 {
+		return Entries{Elements: []string{d.Join(fields)}}
+	}
+
+	e := Entries{Before: d.Join(fields[:array]), After: d.Join(fields[array+1:])}
+	for element := range d.terms(fields[array]) {
+		if len(e.Elements) == MaxElements {
+			return Entries{Crowded: true}
+		}
+		e.Elements = append(e.Elements, string(element))
+	}
+	slices.Sort(e.Elements)
+	e.Elements = slices.Compact(e.Elements)
+	if e.Bytes(key) > maxEntriesBytes {
+		return Entries{Crowded: true}
+	}
+	return e
+}
+
+// Bytes returns what the entries of a key count for its tenant's quota.
+func (e *Entries) Bytes(key string) (sum int64) {
+	if e.Crowded {
+		return int64(coord.HeadBytes + len(key))
+	}
+	for _, element := range e.Elements {
+		sum += int64(coord.HeadBytes + len(e.Before) + len(element) + len(e.After) + len(key))
+	}
+	return sum
+}
+
+// Covers reports whether an index applies to a tenant's key.
+func Covers(x *coord.Index, tenant, key string) bool {
+	_, hasPrefix := x.PrefixOf(key)
+	return hasPrefix && x.Tenants.Match(tenant) && !coord.IsInternalKey(key) && keyname.Database(key) == 0
+}
+
+// EntriesIn returns the entries of a key's value in each of some indexes, which must cover the key.
+// It reads the value once. Only a value of coord.TypeString may have entries.
+func (d *Document) EntriesIn(indexes []*coord.Index, key string, value []byte) []Entries {
+	fields := make([]string, 0, 2*coord.MaxIndexFields)
+	for _, x := range indexes {
+		fields = append(fields, x.Fields...)
+	}
+	entries := make([]Entries, len(indexes))
+	if d.Read(value, fields) {
+		for i, x := range indexes {
+			entries[i] = d.Entries(key, x.Fields)
+		}
+	}
+	return entries
+}
+
+// CheckIndex returns a coord.ErrInvalidRequest if a definition is malformed.
+func CheckIndex(x *coord.Index) error {
+	if err := cmp.Or(x.Tenants.Check(), checkPrefix(x.Prefix), checkFields("fields", x.Fields)); err != nil {
+		return err
+	}
+	if len(x.Fields) == 0 {
+		return invalid("fields is empty, want 1 to %d, such as status and placed", coord.MaxIndexFields)
+	}
+	if first := slices.IndexFunc(x.Fields, IsArray); slices.ContainsFunc(x.Fields[first+1:], IsArray) {
+		return invalid("fields: several have [], want at most one, so give %q an index of its own", x.Fields[first])
+	}
+	return nil
+}
+
+func checkPrefix(prefix string) error {
+	if len(prefix) > coord.MaxKeyBytes || !utf8.ValidString(prefix) || strings.ContainsAny(prefix, "\x00\x01") {
+		return invalid("prefix is %.64q, want text of up to %d bytes, such as order/", prefix, coord.MaxKeyBytes)
+	}
+	for part := range strings.SplitAfterSeq(prefix, "/") {
+		if part != "*/" && strings.Contains(part, "*") {
+			return invalid("prefix is %.64q, but a * stands for one whole part and needs its slash: "+
+				"want a prefix such as order/ or user/*/order/", prefix)
+		}
+	}
+	return nil
+}
+
+// CheckOrder returns a coord.ErrInvalidRequest unless some fields can order a query.
+func CheckOrder(fields []string) error {
+	if at := slices.IndexFunc(fields, IsArray); at >= 0 {
+		return invalid("order_by: %.64q has several values for one key, want a field without []", fields[at])
+	}
+	for _, field := range fields {
+		// Other libraries write a descending order this way. Here it would ask for an index on a field that nobody has.
+		if strings.HasPrefix(field, "-") {
+			return invalid("order_by: %.64q begins with a minus, want %.64q and reverse", field, field[1:])
+		}
+	}
+	return checkFields("order_by", fields)
+}
+
+func checkFields(where string, fields []string) error {
+	if len(fields) > coord.MaxIndexFields {
+		return invalid("%s has %d fields, want at most %d", where, len(fields), coord.MaxIndexFields)
+	}
+	for i, field := range fields {
+		if err := checkField(where, field); err != nil {
+			return err
+		}
+		if slices.Contains(fields[:i], field) {
+			return invalid("%s has the field %q twice, want each once", where, field)
+		}
+	}
+	return nil
+}
