@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
+	"github.com/pairdb/coordinator/backends/pebble/internal/secondary"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -18,6 +19,7 @@ func (n *Node) assemble(m memory) {
 	n.calls = pendingCalls{
 		writes: newQueue(n.opts.MaxQueuedCalls, m.writeQueue),
 		reads:  newQueue(n.opts.MaxQueuedCalls, m.readQueue),
+		parses: newQueue(n.opts.MaxQueuedCalls, m.writeQueue),
 		scans:  scanslots.New(),
 	}
 	n.tasks = tasks{n.calls.writes}
@@ -74,6 +76,10 @@ func (n *Node) assembleDerived(m memory) {
 	n.ledger = &ledger{wall: o.Wall, unused: func() bool {
 		return n.epoch.current.Load() == 0 && n.records.count.Load() == 0 && n.space.Deleted.Load() == 0
 	}}
+	n.secondary = &secondaryIndexes{
+		Set: secondary.NewSet(int(m.gaps)), records: n.records, catalog: n.catalog, ledger: n.ledger, space: n.space,
+		warn: n.warn, unbuilt: jobs.NewSignal(),
+	}
 }
 
 func (n *Node) assembleTurn() {
@@ -82,6 +88,7 @@ func (n *Node) assembleTurn() {
 		db: n.db, records: n.records, derived: derived, space: n.space, disk: n.disk, sync: n.opts.Sync,
 		reindex: jobs.NewSignal(), stall: stallDetector{commits: n.db.latency, opened: time.Now()},
 	}
+	n.secondary.stall = &n.turn.stall
 	n.turn.checker = &checker{
 		horizon: n.horizon, warn: n.warn,
 		thorough: n.opts.CheckInvariants, records: n.records, indexes: indexesOf(derived), draft: n.turn.draft,
@@ -95,6 +102,10 @@ func (n *Node) assembleJobs() {
 		stepBytes: min(indexStepBytes, o.MemoryBytes/indexStepShare),
 	}
 	n.epoch.indexer = n.indexer
+	n.builder = &builder{
+		secondaryIndexes: n.secondary, names: n.names, content: n.content, tasks: n.tasks, jobs: n.jobs,
+		stepBytes: int(n.indexer.stepBytes),
+	}
 	n.cacheLoader = &cacheLoader{records: n.records, names: n.names, tree: n.tree.Tree, tasks: n.tasks, jobs: n.jobs}
 	n.auditor = &auditor{
 		records: n.records, tree: n.tree, expiries: n.expiries, stamped: n.stamped, tasks: n.tasks, jobs: n.jobs,
@@ -134,6 +145,7 @@ func (n *Node) assembleCalls(m memory) {
 	}
 	n.committer = &committer{
 		queue: n.calls.writes, maxBytes: int64(m.memTable / 4), turn: n.turn, batch: batch, epoch: n.epoch,
+		secondary: n.secondary,
 	}
 	n.calls.inFlight = []*inFlight{&n.readers.inFlight, &batch.inFlight}
 }

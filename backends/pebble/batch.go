@@ -384,6 +384,7 @@ func (b *batch) replace(ch *change, current *entry, call *coord.Call, now coord.
 
 	ch.after = &entry{key: current.key, storedVersion: b.records.retain(call), changedAt: now.Clock}
 	ch.value = v.Value
+	ch.parsed = parsedOf(call)
 	ch.applied = true
 	ch.logged = ch.logged || call.Intent.Reported() // Watches need every change, but no repair of an earlier one.
 

@@ -13,6 +13,7 @@ import (
 // pendingCalls holds the calls that a node has accepted and not finished yet.
 type pendingCalls struct {
 	writes, reads *queue
+	parses        *queue      // parses has the writes that wait for a parser (see parseAheadBytes).
 	inFlight      []*inFlight // inFlight has the calls in progress of the committer and of the readers.
 	scans         *scanslots.Slots
 }
@@ -21,12 +22,14 @@ type pendingCalls struct {
 func (p *pendingCalls) close(err error) {
 	p.writes.close(err)
 	p.reads.close(err)
+	p.parses.close(err)
 }
 
 // expire finishes the calls whose deadline has passed.
 func (p *pendingCalls) expire(now time.Time) {
 	late := p.writes.expire(now, nil)
 	late = p.reads.expire(now, late)
+	late = p.parses.expire(now, late)
 	for _, call := range late {
 		if call.Kind == coord.CallReleaseKeys {
 			call.Finish(errOverdue) // The queue has kept a copy.

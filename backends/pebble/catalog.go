@@ -246,6 +246,9 @@ func (n *Node) mergeCatalog(w *writer, offered storedTopology, tenants []coord.T
 	if err := n.epoch.adopt(w, topology.Stamp.Epoch); err != nil {
 		return err
 	}
+	if topology.Stamp != c.topology.Stamp {
+		n.secondary.follow(w, topology.Encoded)
+	}
 	newRing := topology.Stamp.Epoch != c.topology.Stamp.Epoch || topology.Stamp.Cluster != c.topology.Stamp.Cluster
 	w.whenDurable(func() { c.publish(topology, updates) })
 	w.whenDurable(func() { n.multiKey.followCatalog(w, newRing) })

@@ -217,6 +217,8 @@ type change struct {
 	before, after *entry
 	// value is the key's new value. It may point into a call's buffer, and is valid only until the writer is sealed.
 	value []byte
+	// parsed, unless nil, has the entries of value in the secondary indexes that were defined when it arrived.
+	parsed *parsedValue
 	// beforeStored, if not zero, is when the node stored the version before. That saves a drop the read of the record.
 	beforeStored coord.Moment
 	// stored, if not zero, is the record's moment of storing instead of the commit's. The field is set when only an

@@ -18,11 +18,12 @@ const maxBatchCalls = 4 << 10
 // committer is the only goroutine that writes to the database. It takes the calls from the write queue in order.
 // Consecutive writes share one commit (see batch). A task gets a turn of its own.
 type committer struct {
-	queue    *queue
-	maxBytes int64 // maxBytes limits the total size of the calls in one batch, unless a single call is larger.
-	turn     *turn
-	batch    *batch
-	epoch    *epochState
+	queue     *queue
+	maxBytes  int64 // maxBytes limits the total size of the calls in one batch, unless a single call is larger.
+	turn      *turn
+	batch     *batch
+	epoch     *epochState
+	secondary *secondaryIndexes
 }
 
 // run serves the queue until it is closed. It must not recover from a panic: what the node has in memory may then
@@ -54,6 +55,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 		end = len(calls)
 	}
 	if end > 0 {
+		end = c.secondary.fitting(calls[:end])
 		c.batch.commit(c.turn, calls[:end])
 		return calls[end:]
 	}

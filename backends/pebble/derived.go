@@ -47,6 +47,9 @@ func (n *Node) listDerived() []derived {
 		n.backups,
 		n.freed,
 		n.ledger,
+
+		// These can be built again too. They follow the ledger, in which they note what they drop, even at a start.
+		n.secondary,
 	}
 }
 

@@ -156,7 +156,14 @@ func (n *Node) stripExpired(ctx context.Context, req coord.StripRequest) (more b
 	end := expiry.Position{At: min(max(req.Before, 0), expiry.After(n.opts.Wall()).At)}
 	hasMore := make(chan bool, 1) // The task may still run after ctx has ended the call.
 	strip := func(w *writer) error {
-		more, err := n.expiries.Drain(end, func(e expiry.Position) error { return n.expirer.strip(w, e) })
+		entries := 0
+		more, err := n.expiries.Drain(end, func(e expiry.Position) error {
+			if entries >= maxCommitEntries {
+				return expiry.ErrEnough
+			}
+			entries += n.secondary.mostEntries(e.Key)
+			return n.expirer.strip(w, e)
+		})
 		hasMore <- more
 		if err != nil { // An unreadable record must not keep the caller from stripping the other values.
 			n.warn(fmt.Errorf("strip expired values: %w", err))

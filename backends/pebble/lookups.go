@@ -30,26 +30,31 @@ func newLookup(key coord.Position, valueLimit int) *lookup {
 // loadAll makes lookups concurrently, and returns when all have ended.
 // admit runs before each lookup, on any goroutine. An error of admit becomes the result of that lookup.
 func (s *records) loadAll(lookups []*lookup, admit func() error) {
+	readConcurrently(len(lookups), func(i int, buffer *[]byte) {
+		l := lookups[i]
+		err := admit()
+		if err == nil {
+			err = s.load(&l.entry, buffer, l.valueLimit)
+		}
+		l.err = err
+	})
+}
+
+// readConcurrently calls read for each number below count, with a reusable buffer, and returns when all have ended.
+func readConcurrently(count int, read func(i int, buffer *[]byte)) {
 	var taken atomic.Int64
 	var workers panics.Group
 	var work func(worker int)
 	work = func(worker int) {
 		// Each worker starts the next one. So few are started if the disk responds faster than they get a processor.
-		if worker < maxLookups && int(taken.Load())+1 < len(lookups) {
+		if worker < maxLookups && int(taken.Load())+1 < count {
 			workers.Go(func() { work(worker + 1) })
 		}
-
 		var buffer []byte
-		for i := taken.Add(1); int(i) <= len(lookups); i = taken.Add(1) {
-			l := lookups[i-1]
-			err := admit()
-			if err == nil {
-				err = s.load(&l.entry, &buffer, l.valueLimit)
-			}
-			l.err = err
+		for i := taken.Add(1); int(i) <= count; i = taken.Add(1) {
+			read(int(i-1), &buffer)
 		}
 	}
-
 	defer workers.Wait()
 	work(1)
 }

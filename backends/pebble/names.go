@@ -182,7 +182,7 @@ func (x *nameIndex) walk(ctx context.Context, req *coord.ListRequest, around gap
 func (x *nameIndex) readValues(ctx context.Context, items []coord.ScanItem, unread []int) error {
 	lookups := make([]*lookup, len(unread))
 	for i, at := range unread {
-		lookups[i] = newLookup(items[at].Position, inlineBytes)
+		lookups[i] = newLookup(keyOfItem(items[at].Position), inlineBytes)
 	}
 	x.records.loadAll(lookups, ctx.Err)
 

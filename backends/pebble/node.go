@@ -62,6 +62,7 @@ type Node struct {
 	backups       *backups
 	freed         *freedBytes
 	ledger        *ledger
+	secondary     *secondaryIndexes
 
 	// The calls in progress, and what they leave behind in memory.
 	calls     pendingCalls
@@ -75,6 +76,7 @@ type Node struct {
 	// The background work (see listJobs).
 	jobs        *jobs.Set
 	indexer     *indexer
+	builder     *builder
 	auditor     *auditor
 	healer      *healer
 	eraser      *eraser
@@ -192,6 +194,7 @@ func (n *Node) load(w *writer) error {
 func (n *Node) listJobs() []jobs.Job {
 	return []jobs.Job{
 		{Task: "build indexes", Work: n.indexer.work, Wake: n.indexer.wake, Delay: jobs.UntilWoken},
+		{Task: "build secondary indexes", Work: n.builder.work, Wake: n.builder.unbuilt, Delay: jobs.UntilWoken},
 		{Task: "audit", Work: n.auditor.work, Wake: n.tree.uncounted},
 		{Task: "store the hash tree", Work: n.tree.checkpoint, Wake: n.tree.CheckpointSignal()},
 		{Task: "divide the hash tree", Work: n.tree.divide, Wake: n.tree.SplitSignal(), Delay: jobs.UntilWoken},
@@ -212,6 +215,9 @@ func (n *Node) start() {
 
 	n.readers.start()
 	n.running.Go(n.committer.run)
+	for range parsers {
+		n.running.Go(func() { n.secondary.runParser(n.calls.parses, n.calls.writes) })
+	}
 	n.running.Go(n.maintain)
 
 	warn := func(err error) {
@@ -248,7 +254,11 @@ func (n *Node) Do(call *coord.Call) {
 			call.Finish(err)
 			return
 		}
-		n.calls.writes.submit(call)
+		if n.secondary.parsesAhead(call) {
+			n.calls.parses.submit(call)
+		} else {
+			n.calls.writes.submit(call)
+		}
 
 	case coord.CallPrepareKeys, coord.CallAcceptKeys, coord.CallReleaseKeys:
 		n.calls.writes.submit(call) // A release takes the queue too, so that it does not overtake its accept.
@@ -334,6 +344,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		Damaged: n.scrubber.DamagedSpans(), Stalled: n.turn.stall.stalled(),
 		Space:          n.space.Space(),
 		ErasedBefore:   n.ledger.ErasedBefore(),
+		Indexes:        n.secondary.Progress(),
 		LostGeneration: disk.LostGeneration, DiskFull: n.space.Full(), InternalKeys: max(totals.Internal, 0),
 	}, nil
 }
@@ -348,6 +359,7 @@ func (n *Node) sizes(ctx context.Context, req coord.SizesRequest) ([]coord.Usage
 	if !known {
 		return nil, fmt.Errorf("%w: node %s is still counting its keys", coord.ErrReplicaUnavailable, n.opts.ID)
 	}
+	n.addEntrySizes(req.Keyspaces, sizes)
 	return sizes, nil
 }
 

@@ -139,11 +139,11 @@ func divideMemory(total int64) memory {
 	working := min(total, workingBytes)
 	rest := total - working
 	journal := total / 32
-	gaps := total / 128
+	gaps := total / 128 // The names and the secondary indexes each get this much.
 	return memory{
 		memTable:    uint64(working / 4 / memTables),
 		blockCache:  working/32 + rest/4,
-		keyCache:    working/2 + rest/4*3 - journal - gaps,
+		keyCache:    working/2 + rest/4*3 - journal - 2*gaps,
 		journal:     journal,
 		gaps:        gaps,
 		writeQueue:  max(working/8, MinMemoryBytes/4),

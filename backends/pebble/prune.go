@@ -30,7 +30,7 @@ func (n *Node) prune(ctx context.Context, h coord.Header, req coord.PruneRequest
 	req.Spans = slices.Clone(req.Spans) // The task may still run after ctx has ended the call.
 	step := pruneStep{
 		records: n.records, names: n.names, catalog: n.catalog, pins: n.pins, space: n.space, wall: n.opts.Wall,
-		req: req,
+		secondary: n.secondary, req: req,
 	}
 	prune := func(t *turn) error {
 		// Under a later ring, the node may own the keys again.
@@ -71,18 +71,20 @@ func checkPrune(req *coord.PruneRequest) error {
 
 // pruneStep is one call of Prune. It takes one turn, so no key changes between its visit and its drop.
 type pruneStep struct {
-	records *records
-	names   *nameIndex
-	catalog *catalog
-	pins    *pins
-	space   *space.Monitor
-	wall    func() time.Time
+	records   *records
+	names     *nameIndex
+	catalog   *catalog
+	pins      *pins
+	space     *space.Monitor
+	wall      func() time.Time
+	secondary *secondaryIndexes
 
 	req  coord.PruneRequest
 	resp coord.PruneResponse
 
 	drops   []change
 	lookups int
+	entries int  // entries is how many entries of secondary indexes the drops may have.
 	kept    bool // kept is set if a visited key stays.
 }
 
@@ -133,7 +135,8 @@ func (s *pruneStep) checkCatalog(*turn) error {
 
 // visit is the visitor of the index. It adds a selected key to the drops, and ends the walk at a limit.
 func (s *pruneStep) visit(at coord.Position, head []byte) (more bool, err error) {
-	if s.resp.Visited == maxPruneVisits || len(s.drops) == maxPruneDrops || s.lookups == maxPruneLookups {
+	full := len(s.drops) == maxPruneDrops || s.entries >= maxCommitEntries
+	if full || s.resp.Visited == maxPruneVisits || s.lookups == maxPruneLookups {
 		s.resp.Keyspace = at.Keyspace
 		s.resp.Start = at.Key
 		return false, nil
@@ -155,6 +158,7 @@ func (s *pruneStep) visit(at coord.Position, head []byte) (more bool, err error)
 	drop := change{before: new(s.records.entryOf(at, &rec)), after: &entry{key: at}, beforeStored: rec.stored}
 	drop.lowWater = s.pins.lowWaterOfDrop(drop.before, s.wall())
 	s.drops = append(s.drops, drop)
+	s.entries += s.secondary.mostEntries(at)
 	return true, nil
 }
 

@@ -41,5 +41,8 @@ func (n *Node) liveDiskBytes(records int64) int64 {
 			uncompressed += int64(bytes)
 		}
 	}
+	for _, x := range n.secondary.Progress() {
+		uncompressed += x.Bytes
+	}
 	return min(files, uncompressed)
 }

@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 
@@ -127,7 +128,9 @@ func (n *Node) VerifyIndexes(ctx context.Context) error {
 		if len(n.indexer.incomplete(t)) > 0 {
 			return coord.ErrIndexIncomplete
 		}
-		return t.draft(func(rebuilt *writer) error { return verifyIndexes(ctx, n.records, n.indexer.indexes, rebuilt) })
+		return t.draft(func(rebuilt *writer) error {
+			return cmp.Or(verifyIndexes(ctx, n.records, n.indexer.indexes, rebuilt), n.secondary.verify(ctx, rebuilt))
+		})
 	})
 }
 
@@ -146,7 +149,8 @@ func verifyIndexes(ctx context.Context, s *records, indexes []index, rebuilt *wr
 	}
 
 	for _, x := range indexes {
-		if err := compareIndex(x, s.db, rebuilt); err != nil {
+		lenient, _ := x.(lenientIndex)
+		if err := compareIndex(x.namespace(), lenient, s.db, rebuilt); err != nil {
 			return fmt.Errorf("index %q: %w", x.namespace(), err)
 		}
 	}
@@ -159,10 +163,10 @@ type lenientIndex interface {
 	harmless(value []byte) bool
 }
 
-// compareIndex returns the first difference between a stored index and its rebuilt form.
-func compareIndex(x index, stored, rebuilt pebble.Reader) error {
+// compareIndex returns the first difference between a stored index and its rebuilt form. lenient may be nil.
+func compareIndex(namespace byte, lenient lenientIndex, stored, rebuilt pebble.Reader) error {
 	missing := map[string][]byte{}
-	err := layout.Each(rebuilt, x.namespace(), func(key, value []byte) error {
+	err := layout.Each(rebuilt, namespace, func(key, value []byte) error {
 		missing[string(key)] = bytes.Clone(value)
 		return nil
 	})
@@ -170,8 +174,7 @@ func compareIndex(x index, stored, rebuilt pebble.Reader) error {
 		return err
 	}
 
-	lenient, _ := x.(lenientIndex)
-	err = layout.Each(stored, x.namespace(), func(key, value []byte) error {
+	err = layout.Each(stored, namespace, func(key, value []byte) error {
 		want, wanted := missing[string(key)]
 		delete(missing, string(key))
 		if !wanted && (lenient == nil || !lenient.harmless(value)) {

@@ -14,7 +14,7 @@ func descriptionMessage(_ coord.DescribeRequest, d coord.NodeDescription) *stora
 	return &storagepb.DescribeResponse{
 		Id: d.ID, Uuid: d.UUID, Keys: d.Keys, Bytes: d.Bytes, DiskUsedFraction: d.DiskUsedFraction,
 		DiskUsed: d.Space.Used, DiskFree: d.Space.Free, DiskReserve: d.Space.Reserve,
-		InternalKeys: d.InternalKeys, Zone: d.Zone,
+		InternalKeys: d.InternalKeys, Zone: d.Zone, Indexes: convert.Each(d.Indexes, indexProgressMessage),
 		Generation: d.Generation, Epoch: d.Epoch, Cluster: d.Cluster,
 		Damaged: convert.Each(d.Damaged, spanMessage), Stalled: int64(d.Stalled),
 		Forfeited: d.LostGeneration, DiskFull: d.DiskFull, Version: d.Version, ErasedBefore: d.ErasedBefore,
@@ -45,6 +45,7 @@ func readDescription(_ coord.DescribeRequest, m *storagepb.DescribeResponse) (co
 		LostGeneration:   m.Forfeited,
 		ErasedBefore:     m.ErasedBefore,
 		DiskFull:         m.DiskFull,
+		Indexes:          convert.Each(m.Indexes, readIndexProgress),
 	}, nil
 }
 

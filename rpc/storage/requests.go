@@ -28,6 +28,7 @@ var encodings = []*encoding{
 			return readListing(r.ListRequest, m)
 		},
 	),
+	row("Scan", viaStreamIfShort, "scan", indexMessage, readScanRequest, entriesMessage, readEntries),
 	row("Scan", viaStreamIfShort, "scan", endClaimsMessage, readScanRequest, doneMessage[pb.ScanResponse], readDone),
 	row("Scan", viaRPC, "scan", scanMessage, readScanRequest, pageMessage, readPage),
 	row("Scan", viaRPC, "scan", garbageMessage, readScanRequest, pageMessage, readPage),

@@ -90,6 +90,10 @@ func samples() []sample {
 		sampleOf(briefPage),
 		sampleOf(fullPage, func(r *coord.ListRequest, _ *coord.ScanPage) { r.Brief = false }),
 		sampleOf(func(r *coord.ClaimRangeRequest, page *coord.ScanPage) { briefPage(&r.ListRequest, page) }),
+		sampleOf(func(r *coord.IndexRequest, page *coord.ScanPage) {
+			briefPage(&r.ListRequest, page)
+			page.Items[0].Position.Key = coord.EntryName("\x03\xff", "key")
+		}),
 		sampleOf(fullPage[coord.ScanRequest]),
 		sampleOf(fullPage[coord.GarbageRequest]),
 		sampleOf(fullPage[coord.SnapshotRequest]),

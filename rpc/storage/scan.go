@@ -82,6 +82,8 @@ func readScanRequest(m *storagepb.ScanRequest) coord.NodeRequest {
 	switch {
 	case isAmbiguous(m):
 		return nil // Serving one of the requests would ignore a part of the message.
+	case m.Index != 0:
+		return readIndexRequest(m)
 	case m.Claim != 0 && m.ClaimFor == 0:
 		return coord.EndClaimsRequest{Keyspace: m.Keyspace, Transaction: coord.Since(m.Claim)}
 	case m.Claim != 0:
@@ -115,13 +117,13 @@ func readScanRequest(m *storagepb.ScanRequest) coord.NodeRequest {
 // isAmbiguous reports whether a message has the marks of several requests.
 func isAmbiguous(m *storagepb.ScanRequest) bool {
 	marks := 0
-	byName := m.Order != 0 || m.Claim != 0
+	byName := m.Order != 0 || m.Claim != 0 || m.Index != 0
 	for _, marked := range [...]bool{byName, m.Incarnation, m.Journal, m.Snapshot != 0, m.DeadFor != 0} {
 		if marked {
 			marks++
 		}
 	}
-	return marks > 1 || (m.Since != nil && m.Snapshot == 0)
+	return marks > 1 || (m.Since != nil && m.Snapshot == 0) || (m.Index != 0 && m.Claim != 0)
 }
 
 // isListing reports whether a message asks for something that only a listing offers. Otherwise a scan has its page.

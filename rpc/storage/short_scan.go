@@ -36,6 +36,8 @@ func isShort(req coord.NodeRequest) bool {
 		return req.ForClient && req.Limit <= shortScanKeys
 	case coord.ClaimRangeRequest:
 		return req.ForClient && req.Limit <= shortScanKeys
+	case coord.IndexRequest:
+		return req.ForClient && req.Limit <= shortScanKeys
 	case coord.EndClaimsRequest:
 		return true
 	}

@@ -1744,9 +1744,10 @@ type DescribeResponse struct {
 	OldestClusterVersion uint32                 `protobuf:"varint,13,opt,name=oldest_cluster_version,json=oldestClusterVersion,proto3" json:"oldest_cluster_version,omitempty"` // that it supports
 	NewestClusterVersion uint32                 `protobuf:"varint,14,opt,name=newest_cluster_version,json=newestClusterVersion,proto3" json:"newest_cluster_version,omitempty"`
 	// Bytes of the file system. All three are 0 if they are unknown.
-	DiskUsed      int64 `protobuf:"varint,85,opt,name=disk_used,json=diskUsed,proto3" json:"disk_used,omitempty"`
-	DiskFree      int64 `protobuf:"varint,86,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
-	DiskReserve   int64 `protobuf:"varint,87,opt,name=disk_reserve,json=diskReserve,proto3" json:"disk_reserve,omitempty"` // with less free space, the node rejects new data
+	DiskUsed      int64            `protobuf:"varint,85,opt,name=disk_used,json=diskUsed,proto3" json:"disk_used,omitempty"`
+	DiskFree      int64            `protobuf:"varint,86,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
+	DiskReserve   int64            `protobuf:"varint,87,opt,name=disk_reserve,json=diskReserve,proto3" json:"disk_reserve,omitempty"` // with less free space, the node rejects new data
+	Indexes       []*IndexProgress `protobuf:"bytes,88,rep,name=indexes,proto3" json:"indexes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1928,6 +1929,106 @@ func (x *DescribeResponse) GetDiskReserve() int64 {
 	return 0
 }
 
+func (x *DescribeResponse) GetIndexes() []*IndexProgress {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+// IndexProgress is a coord.IndexProgress.
+type IndexProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Complete      bool                   `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
+	Done          float64                `protobuf:"fixed64,3,opt,name=done,proto3" json:"done,omitempty"`
+	Keys          int64                  `protobuf:"varint,4,opt,name=keys,proto3" json:"keys,omitempty"`
+	Crowded       int64                  `protobuf:"varint,5,opt,name=crowded,proto3" json:"crowded,omitempty"`
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Stuck         string                 `protobuf:"bytes,7,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexProgress) Reset() {
+	*x = IndexProgress{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexProgress) ProtoMessage() {}
+
+func (x *IndexProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexProgress.ProtoReflect.Descriptor instead.
+func (*IndexProgress) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *IndexProgress) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *IndexProgress) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *IndexProgress) GetDone() float64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *IndexProgress) GetKeys() int64 {
+	if x != nil {
+		return x.Keys
+	}
+	return 0
+}
+
+func (x *IndexProgress) GetCrowded() int64 {
+	if x != nil {
+		return x.Crowded
+	}
+	return 0
+}
+
+func (x *IndexProgress) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *IndexProgress) GetStuck() string {
+	if x != nil {
+		return x.Stuck
+	}
+	return ""
+}
+
 // Coordinators is a set of coordinators.
 type Coordinators struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1939,7 +2040,7 @@ type Coordinators struct {
 
 func (x *Coordinators) Reset() {
 	*x = Coordinators{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1951,7 +2052,7 @@ func (x *Coordinators) String() string {
 func (*Coordinators) ProtoMessage() {}
 
 func (x *Coordinators) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[16]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1964,7 +2065,7 @@ func (x *Coordinators) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Coordinators.ProtoReflect.Descriptor instead.
 func (*Coordinators) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{16}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Coordinators) GetIds() []string {
@@ -1992,7 +2093,7 @@ type RollCallRequest struct {
 
 func (x *RollCallRequest) Reset() {
 	*x = RollCallRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2004,7 +2105,7 @@ func (x *RollCallRequest) String() string {
 func (*RollCallRequest) ProtoMessage() {}
 
 func (x *RollCallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[17]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2017,7 +2118,7 @@ func (x *RollCallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollCallRequest.ProtoReflect.Descriptor instead.
 func (*RollCallRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{17}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RollCallRequest) GetProcess() uint64 {
@@ -2052,7 +2153,7 @@ type RollCallResponse struct {
 
 func (x *RollCallResponse) Reset() {
 	*x = RollCallResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2064,7 +2165,7 @@ func (x *RollCallResponse) String() string {
 func (*RollCallResponse) ProtoMessage() {}
 
 func (x *RollCallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[18]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2077,7 +2178,7 @@ func (x *RollCallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollCallResponse.ProtoReflect.Descriptor instead.
 func (*RollCallResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{18}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RollCallResponse) GetPresent() *Coordinators {
@@ -2113,7 +2214,7 @@ type EraseRequest struct {
 
 func (x *EraseRequest) Reset() {
 	*x = EraseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2125,7 +2226,7 @@ func (x *EraseRequest) String() string {
 func (*EraseRequest) ProtoMessage() {}
 
 func (x *EraseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[19]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2138,7 +2239,7 @@ func (x *EraseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseRequest.ProtoReflect.Descriptor instead.
 func (*EraseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{19}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *EraseRequest) GetGeneration() uint64 {
@@ -2181,7 +2282,7 @@ type EraseResponse struct {
 
 func (x *EraseResponse) Reset() {
 	*x = EraseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2294,7 @@ func (x *EraseResponse) String() string {
 func (*EraseResponse) ProtoMessage() {}
 
 func (x *EraseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[20]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2307,7 @@ func (x *EraseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EraseResponse.ProtoReflect.Descriptor instead.
 func (*EraseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{20}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *EraseResponse) GetHoldsExpired() bool {
@@ -2246,7 +2347,7 @@ type SizesRequest struct {
 
 func (x *SizesRequest) Reset() {
 	*x = SizesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2258,7 +2359,7 @@ func (x *SizesRequest) String() string {
 func (*SizesRequest) ProtoMessage() {}
 
 func (x *SizesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[21]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2271,7 +2372,7 @@ func (x *SizesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesRequest.ProtoReflect.Descriptor instead.
 func (*SizesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{21}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SizesRequest) GetKeyspaces() []string {
@@ -2291,7 +2392,7 @@ type SizesResponse struct {
 
 func (x *SizesResponse) Reset() {
 	*x = SizesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2303,7 +2404,7 @@ func (x *SizesResponse) String() string {
 func (*SizesResponse) ProtoMessage() {}
 
 func (x *SizesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[22]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2316,7 +2417,7 @@ func (x *SizesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizesResponse.ProtoReflect.Descriptor instead.
 func (*SizesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{22}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SizesResponse) GetBytes() []int64 {
@@ -2348,7 +2449,7 @@ type Overhead struct {
 
 func (x *Overhead) Reset() {
 	*x = Overhead{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2461,7 @@ func (x *Overhead) String() string {
 func (*Overhead) ProtoMessage() {}
 
 func (x *Overhead) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[23]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2474,7 @@ func (x *Overhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overhead.ProtoReflect.Descriptor instead.
 func (*Overhead) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{23}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Overhead) GetLeasesAndReceipts() int64 {
@@ -2427,7 +2528,7 @@ type StripRequest struct {
 
 func (x *StripRequest) Reset() {
 	*x = StripRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2439,7 +2540,7 @@ func (x *StripRequest) String() string {
 func (*StripRequest) ProtoMessage() {}
 
 func (x *StripRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[24]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2452,7 +2553,7 @@ func (x *StripRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripRequest.ProtoReflect.Descriptor instead.
 func (*StripRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{24}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StripRequest) GetBefore() int64 {
@@ -2471,7 +2572,7 @@ type StripResponse struct {
 
 func (x *StripResponse) Reset() {
 	*x = StripResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2483,7 +2584,7 @@ func (x *StripResponse) String() string {
 func (*StripResponse) ProtoMessage() {}
 
 func (x *StripResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[25]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2496,7 +2597,7 @@ func (x *StripResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripResponse.ProtoReflect.Descriptor instead.
 func (*StripResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{25}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StripResponse) GetMore() bool {
@@ -2517,7 +2618,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2529,7 +2630,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[26]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2542,7 +2643,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{26}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Position) GetToken() uint64 {
@@ -2599,13 +2700,15 @@ type ScanRequest struct {
 	SkipsGaps     bool     `protobuf:"varint,36,opt,name=skips_gaps,json=skipsGaps,proto3" json:"skips_gaps,omitempty"`    // With brief, the node may leave out the names that Hide has reported.
 	Digest        bool     `protobuf:"varint,34,opt,name=digest,proto3" json:"digest,omitempty"`                           // With brief, the response may have digest instead of the items.
 	Tokens        []uint64 `protobuf:"fixed64,33,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`                   // ascending; if there are any, the node may leave out the keys at other tokens
+	Index         uint64   `protobuf:"fixed64,41,opt,name=index,proto3" json:"index,omitempty"`                            // if not 0, this is a coord.IndexRequest, whose names of entries may be any bytes
+	Fixed         [][]byte `protobuf:"bytes,42,rep,name=fixed,proto3" json:"fixed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2617,7 +2720,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2630,7 +2733,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -2836,6 +2939,20 @@ func (x *ScanRequest) GetTokens() []uint64 {
 	return nil
 }
 
+func (x *ScanRequest) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ScanRequest) GetFixed() [][]byte {
+	if x != nil {
+		return x.Fixed
+	}
+	return nil
+}
+
 // Moment is a reading of the node's own clock.
 type Moment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2847,7 +2964,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2859,7 +2976,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2872,7 +2989,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Moment) GetIncarnation() uint64 {
@@ -2900,7 +3017,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2912,7 +3029,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2925,7 +3042,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -2955,13 +3072,15 @@ type ScanResponse struct {
 	Digest         uint64                 `protobuf:"fixed64,32,opt,name=digest,proto3" json:"digest,omitempty"`                       // a coord.Digest of the items, which are then left out
 	NewestGap      *Moment                `protobuf:"bytes,33,opt,name=newest_gap,json=newestGap,proto3" json:"newest_gap,omitempty"`  // when the newest of the skipped gaps grew; absent if none was skipped
 	ReadBytes      int64                  `protobuf:"varint,31,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"` // the size of the records that a scan by token has visited
+	Marks          []*MarkedKey           `protobuf:"bytes,34,rep,name=marks,proto3" json:"marks,omitempty"`                           // as in coord.ScanPage
+	MoreMarks      bool                   `protobuf:"varint,35,opt,name=more_marks,json=moreMarks,proto3" json:"more_marks,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2973,7 +3092,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2986,7 +3105,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ScanResponse) GetItems() []*ScanItem {
@@ -3066,6 +3185,72 @@ func (x *ScanResponse) GetReadBytes() int64 {
 	return 0
 }
 
+func (x *ScanResponse) GetMarks() []*MarkedKey {
+	if x != nil {
+		return x.Marks
+	}
+	return nil
+}
+
+func (x *ScanResponse) GetMoreMarks() bool {
+	if x != nil {
+		return x.MoreMarks
+	}
+	return false
+}
+
+type MarkedKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
+	Locked        bool                   `protobuf:"varint,2,opt,name=locked,proto3" json:"locked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MarkedKey) Reset() {
+	*x = MarkedKey{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MarkedKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MarkedKey) ProtoMessage() {}
+
+func (x *MarkedKey) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MarkedKey.ProtoReflect.Descriptor instead.
+func (*MarkedKey) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *MarkedKey) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+func (x *MarkedKey) GetLocked() bool {
+	if x != nil {
+		return x.Locked
+	}
+	return false
+}
+
 // HideRequest is a coord.HideRequest.
 type HideRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3078,7 +3263,7 @@ type HideRequest struct {
 
 func (x *HideRequest) Reset() {
 	*x = HideRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3275,7 @@ func (x *HideRequest) String() string {
 func (*HideRequest) ProtoMessage() {}
 
 func (x *HideRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3288,7 @@ func (x *HideRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HideRequest.ProtoReflect.Descriptor instead.
 func (*HideRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HideRequest) GetKeyspace() string {
@@ -3135,7 +3320,7 @@ type HideResponse struct {
 
 func (x *HideResponse) Reset() {
 	*x = HideResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3147,7 +3332,7 @@ func (x *HideResponse) String() string {
 func (*HideResponse) ProtoMessage() {}
 
 func (x *HideResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3160,7 +3345,7 @@ func (x *HideResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HideResponse.ProtoReflect.Descriptor instead.
 func (*HideResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 // Journal has a node's recent changes, as columns of the fields of coord.JournalEntry.
@@ -3175,7 +3360,7 @@ type Journal struct {
 
 func (x *Journal) Reset() {
 	*x = Journal{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3372,7 @@ func (x *Journal) String() string {
 func (*Journal) ProtoMessage() {}
 
 func (x *Journal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3385,7 @@ func (x *Journal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Journal.ProtoReflect.Descriptor instead.
 func (*Journal) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Journal) GetTokens() []uint64 {
@@ -3240,7 +3425,7 @@ type BriefItems struct {
 
 func (x *BriefItems) Reset() {
 	*x = BriefItems{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3252,7 +3437,7 @@ func (x *BriefItems) String() string {
 func (*BriefItems) ProtoMessage() {}
 
 func (x *BriefItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3265,7 +3450,7 @@ func (x *BriefItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BriefItems.ProtoReflect.Descriptor instead.
 func (*BriefItems) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BriefItems) GetKeys() []string {
@@ -3332,7 +3517,7 @@ type ScanItem struct {
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3344,7 +3529,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3357,7 +3542,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -3421,7 +3606,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3433,7 +3618,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3446,7 +3631,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Lease) GetHolder() string {
@@ -3490,7 +3675,7 @@ type ChecksumsRequest struct {
 
 func (x *ChecksumsRequest) Reset() {
 	*x = ChecksumsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3502,7 +3687,7 @@ func (x *ChecksumsRequest) String() string {
 func (*ChecksumsRequest) ProtoMessage() {}
 
 func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3515,7 +3700,7 @@ func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ChecksumsRequest) GetEpoch() uint64 {
@@ -3564,7 +3749,7 @@ type ChecksumsResponse struct {
 
 func (x *ChecksumsResponse) Reset() {
 	*x = ChecksumsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3761,7 @@ func (x *ChecksumsResponse) String() string {
 func (*ChecksumsResponse) ProtoMessage() {}
 
 func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3774,7 @@ func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
 func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ChecksumsResponse) GetKeyspaces() []string {
@@ -3628,7 +3813,7 @@ type SpanChecksums struct {
 
 func (x *SpanChecksums) Reset() {
 	*x = SpanChecksums{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3640,7 +3825,7 @@ func (x *SpanChecksums) String() string {
 func (*SpanChecksums) ProtoMessage() {}
 
 func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3653,7 +3838,7 @@ func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
 func (*SpanChecksums) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SpanChecksums) GetKeyspace() []uint32 {
@@ -3704,7 +3889,7 @@ type TopologyStamp struct {
 
 func (x *TopologyStamp) Reset() {
 	*x = TopologyStamp{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +3901,7 @@ func (x *TopologyStamp) String() string {
 func (*TopologyStamp) ProtoMessage() {}
 
 func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3729,7 +3914,7 @@ func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
 func (*TopologyStamp) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TopologyStamp) GetCluster() string {
@@ -3783,7 +3968,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3795,7 +3980,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3808,7 +3993,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TenantRecord) GetId() string {
@@ -3925,7 +4110,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4122,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4135,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -4026,7 +4211,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +4223,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +4236,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -4130,7 +4315,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4142,7 +4327,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4155,7 +4340,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -4183,7 +4368,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4195,7 +4380,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4208,7 +4393,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -4242,7 +4427,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4254,7 +4439,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4267,7 +4452,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -4294,7 +4479,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4306,7 +4491,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4319,7 +4504,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -4345,7 +4530,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4357,7 +4542,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4370,7 +4555,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -4398,7 +4583,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4410,7 +4595,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4423,7 +4608,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -4486,7 +4671,7 @@ type PollsRequest struct {
 
 func (x *PollsRequest) Reset() {
 	*x = PollsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4498,7 +4683,7 @@ func (x *PollsRequest) String() string {
 func (*PollsRequest) ProtoMessage() {}
 
 func (x *PollsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4511,7 +4696,7 @@ func (x *PollsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsRequest.ProtoReflect.Descriptor instead.
 func (*PollsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PollsRequest) GetPolls() []*Poll {
@@ -4538,7 +4723,7 @@ type Poll struct {
 
 func (x *Poll) Reset() {
 	*x = Poll{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4550,7 +4735,7 @@ func (x *Poll) String() string {
 func (*Poll) ProtoMessage() {}
 
 func (x *Poll) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4563,7 +4748,7 @@ func (x *Poll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Poll.ProtoReflect.Descriptor instead.
 func (*Poll) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Poll) GetId() uint64 {
@@ -4589,7 +4774,7 @@ type PollsResponse struct {
 
 func (x *PollsResponse) Reset() {
 	*x = PollsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4601,7 +4786,7 @@ func (x *PollsResponse) String() string {
 func (*PollsResponse) ProtoMessage() {}
 
 func (x *PollsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4614,7 +4799,7 @@ func (x *PollsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsResponse.ProtoReflect.Descriptor instead.
 func (*PollsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PollsResponse) GetResults() []*PollResult {
@@ -4637,7 +4822,7 @@ type PollResult struct {
 
 func (x *PollResult) Reset() {
 	*x = PollResult{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4649,7 +4834,7 @@ func (x *PollResult) String() string {
 func (*PollResult) ProtoMessage() {}
 
 func (x *PollResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4662,7 +4847,7 @@ func (x *PollResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollResult.ProtoReflect.Descriptor instead.
 func (*PollResult) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PollResult) GetId() uint64 {
@@ -4713,7 +4898,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4725,7 +4910,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4738,7 +4923,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -4790,7 +4975,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4802,7 +4987,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4815,7 +5000,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -4865,7 +5050,7 @@ type OpenPromisesRequest struct {
 
 func (x *OpenPromisesRequest) Reset() {
 	*x = OpenPromisesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4877,7 +5062,7 @@ func (x *OpenPromisesRequest) String() string {
 func (*OpenPromisesRequest) ProtoMessage() {}
 
 func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4890,7 +5075,7 @@ func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesRequest.ProtoReflect.Descriptor instead.
 func (*OpenPromisesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *OpenPromisesRequest) GetEpoch() uint64 {
@@ -4926,7 +5111,7 @@ type OpenPromisesResponse struct {
 
 func (x *OpenPromisesResponse) Reset() {
 	*x = OpenPromisesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4938,7 +5123,7 @@ func (x *OpenPromisesResponse) String() string {
 func (*OpenPromisesResponse) ProtoMessage() {}
 
 func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4951,7 +5136,7 @@ func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesResponse.ProtoReflect.Descriptor instead.
 func (*OpenPromisesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OpenPromisesResponse) GetCount() uint32 {
@@ -4985,7 +5170,7 @@ type PromisedKeys struct {
 
 func (x *PromisedKeys) Reset() {
 	*x = PromisedKeys{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4997,7 +5182,7 @@ func (x *PromisedKeys) String() string {
 func (*PromisedKeys) ProtoMessage() {}
 
 func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5010,7 +5195,7 @@ func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromisedKeys.ProtoReflect.Descriptor instead.
 func (*PromisedKeys) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PromisedKeys) GetKeyspace() string {
@@ -5037,7 +5222,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5049,7 +5234,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5062,7 +5247,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -5088,7 +5273,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5100,7 +5285,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5113,7 +5298,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -5139,7 +5324,7 @@ type PruneRequest struct {
 
 func (x *PruneRequest) Reset() {
 	*x = PruneRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5151,7 +5336,7 @@ func (x *PruneRequest) String() string {
 func (*PruneRequest) ProtoMessage() {}
 
 func (x *PruneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5164,7 +5349,7 @@ func (x *PruneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRequest.ProtoReflect.Descriptor instead.
 func (*PruneRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *PruneRequest) GetTopology() *TopologyStamp {
@@ -5233,7 +5418,7 @@ type PruneResponse struct {
 
 func (x *PruneResponse) Reset() {
 	*x = PruneResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5245,7 +5430,7 @@ func (x *PruneResponse) String() string {
 func (*PruneResponse) ProtoMessage() {}
 
 func (x *PruneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5258,7 +5443,7 @@ func (x *PruneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneResponse.ProtoReflect.Descriptor instead.
 func (*PruneResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PruneResponse) GetKeyspace() string {
@@ -5328,7 +5513,7 @@ type DiscardRequest struct {
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5340,7 +5525,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5353,7 +5538,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -5385,7 +5570,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5397,7 +5582,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5410,7 +5595,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -5427,7 +5612,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5439,7 +5624,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5452,7 +5637,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -5502,7 +5687,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5514,7 +5699,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5527,7 +5712,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -5564,7 +5749,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5576,7 +5761,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5589,7 +5774,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -5631,7 +5816,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5643,7 +5828,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5656,7 +5841,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -5691,7 +5876,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5703,7 +5888,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5716,7 +5901,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{69}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -5743,7 +5928,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5755,7 +5940,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5768,7 +5953,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{70}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -5796,7 +5981,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5808,7 +5993,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5821,7 +6006,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{71}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -5855,7 +6040,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5867,7 +6052,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5880,7 +6065,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{72}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -5905,7 +6090,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5917,7 +6102,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5930,7 +6115,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{73}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{75}
 }
 
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
@@ -6079,7 +6264,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
 	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x11\n" +
-	"\x0fDescribeRequest\"\xa7\x05\n" +
+	"\x0fDescribeRequest\"\xe3\x05\n" +
 	"\x10DescribeResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x12\x12\n" +
@@ -6104,7 +6289,16 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x16newest_cluster_version\x18\x0e \x01(\rR\x14newestClusterVersion\x12\x1b\n" +
 	"\tdisk_used\x18U \x01(\x03R\bdiskUsed\x12\x1b\n" +
 	"\tdisk_free\x18V \x01(\x03R\bdiskFree\x12!\n" +
-	"\fdisk_reserve\x18W \x01(\x03R\vdiskReserve\"6\n" +
+	"\fdisk_reserve\x18W \x01(\x03R\vdiskReserve\x12:\n" +
+	"\aindexes\x18X \x03(\v2 .pairdb.storage.v1.IndexProgressR\aindexes\"\xa9\x01\n" +
+	"\rIndexProgress\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1a\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\x12\x12\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done\x12\x12\n" +
+	"\x04keys\x18\x04 \x01(\x03R\x04keys\x12\x18\n" +
+	"\acrowded\x18\x05 \x01(\x03R\acrowded\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x14\n" +
+	"\x05stuck\x18\a \x01(\tR\x05stuck\"6\n" +
 	"\fCoordinators\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\"x\n" +
@@ -6149,7 +6343,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xdc\x06\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\x88\a\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -6187,13 +6381,15 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\n" +
 	"skips_gaps\x18$ \x01(\bR\tskipsGaps\x12\x16\n" +
 	"\x06digest\x18\" \x01(\bR\x06digest\x12\x16\n" +
-	"\x06tokens\x18! \x03(\x06R\x06tokens\"@\n" +
+	"\x06tokens\x18! \x03(\x06R\x06tokens\x12\x14\n" +
+	"\x05index\x18) \x01(\x06R\x05index\x12\x14\n" +
+	"\x05fixed\x18* \x03(\fR\x05fixed\"@\n" +
 	"\x06Moment\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
 	"\x04Span\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\"\xdd\x03\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\"\xb0\x04\n" +
 	"\fScanResponse\x121\n" +
 	"\x05items\x18\x01 \x03(\v2\x1b.pairdb.storage.v1.ScanItemR\x05items\x12/\n" +
 	"\x04next\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.PositionR\x04next\x12\x1f\n" +
@@ -6208,7 +6404,13 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\n" +
 	"newest_gap\x18! \x01(\v2\x19.pairdb.storage.v1.MomentR\tnewestGap\x12\x1d\n" +
 	"\n" +
-	"read_bytes\x18\x1f \x01(\x03R\treadBytes\"[\n" +
+	"read_bytes\x18\x1f \x01(\x03R\treadBytes\x122\n" +
+	"\x05marks\x18\" \x03(\v2\x1c.pairdb.storage.v1.MarkedKeyR\x05marks\x12\x1d\n" +
+	"\n" +
+	"more_marks\x18# \x01(\bR\tmoreMarks\"\\\n" +
+	"\tMarkedKey\x127\n" +
+	"\bposition\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.PositionR\bposition\x12\x16\n" +
+	"\x06locked\x18\x02 \x01(\bR\x06locked\"[\n" +
 	"\vHideRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x1c\n" +
@@ -6536,7 +6738,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -6558,64 +6760,66 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*ClockEntry)(nil),            // 17: pairdb.storage.v1.ClockEntry
 	(*DescribeRequest)(nil),       // 18: pairdb.storage.v1.DescribeRequest
 	(*DescribeResponse)(nil),      // 19: pairdb.storage.v1.DescribeResponse
-	(*Coordinators)(nil),          // 20: pairdb.storage.v1.Coordinators
-	(*RollCallRequest)(nil),       // 21: pairdb.storage.v1.RollCallRequest
-	(*RollCallResponse)(nil),      // 22: pairdb.storage.v1.RollCallResponse
-	(*EraseRequest)(nil),          // 23: pairdb.storage.v1.EraseRequest
-	(*EraseResponse)(nil),         // 24: pairdb.storage.v1.EraseResponse
-	(*SizesRequest)(nil),          // 25: pairdb.storage.v1.SizesRequest
-	(*SizesResponse)(nil),         // 26: pairdb.storage.v1.SizesResponse
-	(*Overhead)(nil),              // 27: pairdb.storage.v1.Overhead
-	(*StripRequest)(nil),          // 28: pairdb.storage.v1.StripRequest
-	(*StripResponse)(nil),         // 29: pairdb.storage.v1.StripResponse
-	(*Position)(nil),              // 30: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),           // 31: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),                // 32: pairdb.storage.v1.Moment
-	(*Span)(nil),                  // 33: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),          // 34: pairdb.storage.v1.ScanResponse
-	(*HideRequest)(nil),           // 35: pairdb.storage.v1.HideRequest
-	(*HideResponse)(nil),          // 36: pairdb.storage.v1.HideResponse
-	(*Journal)(nil),               // 37: pairdb.storage.v1.Journal
-	(*BriefItems)(nil),            // 38: pairdb.storage.v1.BriefItems
-	(*ScanItem)(nil),              // 39: pairdb.storage.v1.ScanItem
-	(*Lease)(nil),                 // 40: pairdb.storage.v1.Lease
-	(*ChecksumsRequest)(nil),      // 41: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil),     // 42: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),         // 43: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),         // 44: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),          // 45: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),        // 46: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),       // 47: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),          // 48: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),         // 49: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),        // 50: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),        // 51: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),       // 52: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),        // 53: pairdb.storage.v1.ChangesRequest
-	(*PollsRequest)(nil),          // 54: pairdb.storage.v1.PollsRequest
-	(*Poll)(nil),                  // 55: pairdb.storage.v1.Poll
-	(*PollsResponse)(nil),         // 56: pairdb.storage.v1.PollsResponse
-	(*PollResult)(nil),            // 57: pairdb.storage.v1.PollResult
-	(*ChangesResponse)(nil),       // 58: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 59: pairdb.storage.v1.KeyChange
-	(*OpenPromisesRequest)(nil),   // 60: pairdb.storage.v1.OpenPromisesRequest
-	(*OpenPromisesResponse)(nil),  // 61: pairdb.storage.v1.OpenPromisesResponse
-	(*PromisedKeys)(nil),          // 62: pairdb.storage.v1.PromisedKeys
-	(*ClearRequest)(nil),          // 63: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 64: pairdb.storage.v1.ClearResponse
-	(*PruneRequest)(nil),          // 65: pairdb.storage.v1.PruneRequest
-	(*PruneResponse)(nil),         // 66: pairdb.storage.v1.PruneResponse
-	(*DiscardRequest)(nil),        // 67: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 68: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 69: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 70: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 71: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 72: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 73: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 74: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 75: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 76: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 77: pairdb.storage.v1.CloseSnapshotResponse
+	(*IndexProgress)(nil),         // 20: pairdb.storage.v1.IndexProgress
+	(*Coordinators)(nil),          // 21: pairdb.storage.v1.Coordinators
+	(*RollCallRequest)(nil),       // 22: pairdb.storage.v1.RollCallRequest
+	(*RollCallResponse)(nil),      // 23: pairdb.storage.v1.RollCallResponse
+	(*EraseRequest)(nil),          // 24: pairdb.storage.v1.EraseRequest
+	(*EraseResponse)(nil),         // 25: pairdb.storage.v1.EraseResponse
+	(*SizesRequest)(nil),          // 26: pairdb.storage.v1.SizesRequest
+	(*SizesResponse)(nil),         // 27: pairdb.storage.v1.SizesResponse
+	(*Overhead)(nil),              // 28: pairdb.storage.v1.Overhead
+	(*StripRequest)(nil),          // 29: pairdb.storage.v1.StripRequest
+	(*StripResponse)(nil),         // 30: pairdb.storage.v1.StripResponse
+	(*Position)(nil),              // 31: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),           // 32: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),                // 33: pairdb.storage.v1.Moment
+	(*Span)(nil),                  // 34: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),          // 35: pairdb.storage.v1.ScanResponse
+	(*MarkedKey)(nil),             // 36: pairdb.storage.v1.MarkedKey
+	(*HideRequest)(nil),           // 37: pairdb.storage.v1.HideRequest
+	(*HideResponse)(nil),          // 38: pairdb.storage.v1.HideResponse
+	(*Journal)(nil),               // 39: pairdb.storage.v1.Journal
+	(*BriefItems)(nil),            // 40: pairdb.storage.v1.BriefItems
+	(*ScanItem)(nil),              // 41: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),                 // 42: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),      // 43: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil),     // 44: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),         // 45: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),         // 46: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),          // 47: pairdb.storage.v1.TenantRecord
+	(*CatalogRequest)(nil),        // 48: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 49: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 50: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 51: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 52: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 53: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 54: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 55: pairdb.storage.v1.ChangesRequest
+	(*PollsRequest)(nil),          // 56: pairdb.storage.v1.PollsRequest
+	(*Poll)(nil),                  // 57: pairdb.storage.v1.Poll
+	(*PollsResponse)(nil),         // 58: pairdb.storage.v1.PollsResponse
+	(*PollResult)(nil),            // 59: pairdb.storage.v1.PollResult
+	(*ChangesResponse)(nil),       // 60: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 61: pairdb.storage.v1.KeyChange
+	(*OpenPromisesRequest)(nil),   // 62: pairdb.storage.v1.OpenPromisesRequest
+	(*OpenPromisesResponse)(nil),  // 63: pairdb.storage.v1.OpenPromisesResponse
+	(*PromisedKeys)(nil),          // 64: pairdb.storage.v1.PromisedKeys
+	(*ClearRequest)(nil),          // 65: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 66: pairdb.storage.v1.ClearResponse
+	(*PruneRequest)(nil),          // 67: pairdb.storage.v1.PruneRequest
+	(*PruneResponse)(nil),         // 68: pairdb.storage.v1.PruneResponse
+	(*DiscardRequest)(nil),        // 69: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 70: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 71: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 72: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 73: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 74: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 75: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 76: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 77: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 78: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 79: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	6,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -6634,103 +6838,106 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	10, // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
 	9,  // 14: pairdb.storage.v1.Reply.missing:type_name -> pairdb.storage.v1.RoundKey
 	13, // 15: pairdb.storage.v1.Reply.failure:type_name -> pairdb.storage.v1.Failure
-	47, // 16: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
+	49, // 16: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
 	13, // 17: pairdb.storage.v1.ScanReply.failure:type_name -> pairdb.storage.v1.Failure
 	2,  // 18: pairdb.storage.v1.Failure.kinds:type_name -> pairdb.storage.v1.ErrorKind
 	14, // 19: pairdb.storage.v1.Failure.older_disk:type_name -> pairdb.storage.v1.OlderDisk
 	15, // 20: pairdb.storage.v1.Failure.preempted:type_name -> pairdb.storage.v1.Preempted
 	9,  // 21: pairdb.storage.v1.Failure.missing_keys:type_name -> pairdb.storage.v1.RoundKey
 	17, // 22: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	33, // 23: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
-	20, // 24: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
-	20, // 25: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
-	27, // 26: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
-	30, // 27: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	33, // 28: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	32, // 29: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	39, // 30: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	30, // 31: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	32, // 32: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	38, // 33: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
-	37, // 34: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
-	32, // 35: pairdb.storage.v1.ScanResponse.newest_gap:type_name -> pairdb.storage.v1.Moment
-	30, // 36: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	16, // 37: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	40, // 38: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	33, // 39: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	43, // 40: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	44, // 41: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	45, // 42: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	44, // 43: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	45, // 44: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	48, // 45: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	48, // 46: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	55, // 47: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
-	53, // 48: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
-	57, // 49: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
-	58, // 50: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
-	13, // 51: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
-	59, // 52: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	62, // 53: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
-	9,  // 54: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
-	44, // 55: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	33, // 56: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	33, // 57: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	32, // 58: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	32, // 59: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	73, // 60: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	73, // 61: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	4,  // 62: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	18, // 63: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	21, // 64: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
-	25, // 65: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	28, // 66: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	31, // 67: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	35, // 68: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
-	41, // 69: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	46, // 70: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	49, // 71: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	51, // 72: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	53, // 73: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	54, // 74: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
-	4,  // 75: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
-	60, // 76: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
-	63, // 77: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	65, // 78: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	67, // 79: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	69, // 80: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	23, // 81: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	71, // 82: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	74, // 83: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	76, // 84: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	5,  // 85: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	19, // 86: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	22, // 87: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
-	26, // 88: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	29, // 89: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	34, // 90: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	36, // 91: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
-	42, // 92: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	47, // 93: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	50, // 94: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	52, // 95: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	58, // 96: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	56, // 97: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
-	5,  // 98: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
-	61, // 99: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
-	64, // 100: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	66, // 101: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	68, // 102: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	70, // 103: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	24, // 104: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	72, // 105: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	75, // 106: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	77, // 107: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	85, // [85:108] is the sub-list for method output_type
-	62, // [62:85] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	34, // 23: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	20, // 24: pairdb.storage.v1.DescribeResponse.indexes:type_name -> pairdb.storage.v1.IndexProgress
+	21, // 25: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
+	21, // 26: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
+	28, // 27: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
+	31, // 28: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	34, // 29: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	33, // 30: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	41, // 31: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	31, // 32: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	33, // 33: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	40, // 34: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	39, // 35: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
+	33, // 36: pairdb.storage.v1.ScanResponse.newest_gap:type_name -> pairdb.storage.v1.Moment
+	36, // 37: pairdb.storage.v1.ScanResponse.marks:type_name -> pairdb.storage.v1.MarkedKey
+	31, // 38: pairdb.storage.v1.MarkedKey.position:type_name -> pairdb.storage.v1.Position
+	31, // 39: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	16, // 40: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	42, // 41: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	34, // 42: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	45, // 43: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	46, // 44: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	47, // 45: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	46, // 46: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	47, // 47: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	50, // 48: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	50, // 49: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	57, // 50: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	55, // 51: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	59, // 52: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	60, // 53: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	13, // 54: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
+	61, // 55: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	64, // 56: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
+	9,  // 57: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
+	46, // 58: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	34, // 59: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	34, // 60: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	33, // 61: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	33, // 62: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	75, // 63: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	75, // 64: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	4,  // 65: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	18, // 66: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	22, // 67: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
+	26, // 68: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	29, // 69: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	32, // 70: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	37, // 71: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
+	43, // 72: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	48, // 73: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	51, // 74: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	53, // 75: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	55, // 76: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	56, // 77: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	4,  // 78: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
+	62, // 79: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
+	65, // 80: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	67, // 81: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	69, // 82: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	71, // 83: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	24, // 84: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	73, // 85: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	76, // 86: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	78, // 87: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	5,  // 88: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	19, // 89: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	23, // 90: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
+	27, // 91: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	30, // 92: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	35, // 93: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	38, // 94: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
+	44, // 95: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	49, // 96: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	52, // 97: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	54, // 98: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	60, // 99: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	58, // 100: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	5,  // 101: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
+	63, // 102: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
+	66, // 103: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	68, // 104: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	70, // 105: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	72, // 106: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	25, // 107: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	74, // 108: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	77, // 109: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	79, // 110: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	88, // [88:111] is the sub-list for method output_type
+	65, // [65:88] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -6738,14 +6945,14 @@ func file_internal_storagepb_storage_proto_init() {
 	if File_internal_storagepb_storage_proto != nil {
 		return
 	}
-	file_internal_storagepb_storage_proto_msgTypes[42].OneofWrappers = []any{}
+	file_internal_storagepb_storage_proto_msgTypes[44].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   74,
+			NumMessages:   76,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,12 +21,14 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Segment is the records and values whose tokens begin with the same byte, or else Indexes.
+// Segment is the records and values whose tokens begin with the same byte, or else Indexes or Terms.
 type Segment int
 
 const (
-	// Indexes is everything but records and values. It holds no value, and so has no deadline.
+	// Indexes is everything but records, values and Terms. It holds no value, and so has no deadline.
 	Indexes Segment = tokenSegments
+	// Terms is the secondary indexes, whose keys contain parts of values.
+	Terms = Indexes + 1
 
 	tokenSegments = 256
 )
@@ -67,7 +69,7 @@ type Ledger struct {
 	deadline time.Duration
 	settled  int64
 	cuts     uint64
-	segments [tokenSegments + 1]segmentState
+	segments [Terms + 1]segmentState
 }
 
 // newNodeMargin is how long before a node's creation the values that it will get may have died.
@@ -103,7 +105,7 @@ func (l *Ledger) read(db pebble.Reader) (complete bool) {
 	l.deadline = max(time.Duration(deadline), time.Second)
 	l.settled = settled
 
-	it, err := layout.NewIter(db, Segment(0).key(), (Indexes + 1).key())
+	it, err := layout.NewIter(db, Segment(0).key(), (Terms + 1).key())
 	if err != nil {
 		return false
 	}
@@ -135,7 +137,7 @@ func (l *Ledger) Save(b *layout.Batch) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.saveHeader(b)
-	for s := range Indexes + 1 {
+	for s := range Terms + 1 {
 		if l.segments[s].dirty {
 			l.saveSegment(b, s)
 		}
@@ -202,7 +204,7 @@ func (l *Ledger) Cut() Cut {
 func (l *Ledger) Dirty(cut Cut) (dirty []Segment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for s := range Indexes + 1 {
+	for s := range Terms + 1 {
 		if state := &l.segments[s]; state.dirty && state.first < cut.number {
 			dirty = append(dirty, s)
 		}
@@ -235,8 +237,8 @@ func (l *Ledger) Due() (due []Segment) {
 	period := l.deadline / 4 * 3
 	leastAge := l.deadline / 16
 
-	for s := range Indexes {
-		if !l.segments[s].dirty {
+	for s := range Terms + 1 {
+		if !l.segments[s].dirty || s == Indexes {
 			continue
 		}
 		since := time.Unix(0, l.segments[s].wall)
@@ -255,8 +257,8 @@ func (l *Ledger) ErasedBefore() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := l.settled
-	for s := range Indexes {
-		if l.segments[s].dirty {
+	for s := range Terms + 1 {
+		if l.segments[s].dirty && s != Indexes {
 			before = min(before, l.segments[s].settled)
 		}
 	}

@@ -51,11 +51,14 @@ func Stretch(segments []Segment, fileBytes uint64) []Segment {
 // keysOf returns the Pebble keys of a result of Stretch.
 func keysOf(stretch []Segment) (ranges []pebble.KeyRange) {
 	first, last := stretch[0], stretch[len(stretch)-1]
+	if first == Terms {
+		return []pebble.KeyRange{{Start: []byte{layout.Secondary}, End: []byte{0xff}}}
+	}
 	if first == Indexes {
 		return []pebble.KeyRange{
 			{Start: []byte{0}, End: []byte{layout.Record}},
 			{Start: []byte{layout.Record + 1}, End: []byte{layout.Value}},
-			{Start: []byte{layout.Value + 1}, End: []byte{0xff}},
+			{Start: []byte{layout.Value + 1}, End: []byte{layout.Secondary}},
 		}
 	}
 	for _, namespace := range []byte{layout.Record, layout.Value} {

@@ -16,6 +16,7 @@ package expiry
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"sync/atomic"
@@ -229,6 +230,9 @@ func (x *Index) HasBefore(at int64) (bool, error) {
 	return false, nil
 }
 
+// ErrEnough is how the callback of Visit leaves its entry, and all further ones, to the next call.
+var ErrEnough = errors.New("enough entries were visited")
+
 // Visit passes the next entries from a cursor up to end to the callback, advances the cursor, and reports whether
 // more entries are left. Visit returns the callback's first error, but continues.
 func (x *Index) Visit(cursor *Position, end Position, visit func(Position) error) (more bool, failure error) {
@@ -242,13 +246,16 @@ func (x *Index) Visit(cursor *Position, end Position, visit func(Position) error
 	defer it.Close()
 	for valid, passed := it.First(), 0; valid; valid, passed = it.Next(), passed+1 {
 		p, err := decode(it.Key())
-		more = err == nil && passed >= DrainedAtOnce
-		if more {
-			end = p
-			break
+		if err == nil && passed >= DrainedAtOnce {
+			err = ErrEnough
 		}
 		if err == nil {
 			err = visit(p)
+		}
+		more = errors.Is(err, ErrEnough)
+		if more {
+			end = p
+			break
 		}
 		failure = cmp.Or(failure, err)
 	}

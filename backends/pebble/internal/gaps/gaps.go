@@ -76,6 +76,28 @@ func (l List) Within(keys Interval) List {
 	return l[first:end]
 }
 
+// Covers reports whether an interval lies within a gap.
+func (l List) Covers(keys Interval) bool {
+	within := l.Within(keys)
+	if len(within) != 1 {
+		return false
+	}
+	return bytes.Compare(within[0].Low, keys.Low) <= 0 && bytes.Compare(keys.High, within[0].High) <= 0
+}
+
+// Widen returns an interval together with the gaps that it overlaps or touches.
+func (l List) Widen(keys Interval) Interval {
+	first := sort.Search(len(l), func(i int) bool { return bytes.Compare(l[i].High, keys.Low) >= 0 })
+	if first < len(l) && bytes.Compare(l[first].Low, keys.Low) < 0 {
+		keys.Low = l[first].Low
+	}
+	end := sort.Search(len(l), func(i int) bool { return bytes.Compare(l[i].Low, keys.High) > 0 })
+	if end > 0 && bytes.Compare(l[end-1].High, keys.High) > 0 {
+		keys.High = l[end-1].High
+	}
+	return keys
+}
+
 // Part returns the keys of an interval that lie just below gap i, or above the last gap if i is len(l).
 // All gaps must overlap the interval. The first and the last part may be empty.
 func (l List) Part(keys Interval, i int) Interval {

@@ -32,6 +32,8 @@ const (
 	// Promise holds the multi-key promises. A start reads them, so they lie beside the node's own state. Beside the
 	// records, a damaged block of those could prevent the start.
 	Promise = 'l'
+	// Secondary holds the secondary indexes. Their keys contain parts of values.
+	Secondary = 'x'
 )
 
 // The following keys hold the state that the parts of a node load at a start.
