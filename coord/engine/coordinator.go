@@ -21,6 +21,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/ownership"
 	"github.com/pairdb/coordinator/coord/internal/promises"
+	"github.com/pairdb/coordinator/coord/internal/query"
 	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
@@ -38,6 +39,7 @@ type Coordinator struct {
 	KV      *kv.Executor     // KV runs unconditional writes, which do not wait for transactions' locks.
 	// Transactions runs transactions, and the reads and conditional writes that wait for their locks.
 	Transactions *txn.Manager
+	Queries      *query.Runner
 	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and moves the data between them.
 	Repairs      *repair.Repairer
 	Erasure      *erase.Service
@@ -118,6 +120,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
 		Permit: state.Tenants.ResolvePermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
 	})
+	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: c.Transactions.Settle}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,

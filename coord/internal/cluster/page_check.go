@@ -41,6 +41,8 @@ func boundsOf(req coord.NodeRequest) pageBounds {
 		return pageBounds{req.Keyspace, req.Order, req.After}
 	case coord.ClaimRangeRequest:
 		return pageBounds{req.Keyspace, req.Order, req.After}
+	case coord.IndexRequest:
+		return pageBounds{req.Keyspace, req.Order, req.After}
 	case coord.ScanRequest:
 		return pageBounds{req.Keyspace, coord.ByToken, req.After}
 	case coord.GarbageRequest:

@@ -107,6 +107,7 @@ func (x *Executor) keys(
 	if err != nil {
 		return coord.KeysPage{}, err
 	}
+	l.page.Visited = l.members.Visited()
 	if next != nil {
 		// A scan by token may end at another tenant's key, which the cursor must not reveal.
 		l.page.Next = &coord.Cursor{Order: scan.Order, Position: *outsideKeyspace(tenant, next)}

@@ -1,0 +1,261 @@
+package query
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// A page ends early, with a cursor, once it has cost one of these amounts.
+const (
+	maxVisited      = 10_000
+	maxReads        = 1024
+	maxFetchedBytes = 16 << 20
+	maxTime         = 250 * time.Millisecond // maxTime counts from the end of the first scan.
+)
+
+const (
+	// maxPageBytes limits the keys and values of a page with several keys, and the values that are read at once.
+	maxPageBytes = 3 << 20
+	// maxReadsAtOnce limits the concurrent reads of one page.
+	maxReadsAtOnce = 32
+	// maxStretch limits the entries or names of one scan.
+	maxStretch = 4096
+)
+
+// stretch is a part of the query's order, of which every match is among the candidates.
+type stretch struct {
+	candidates []candidate
+	end        string // end is the last name in the stretch, or empty if nothing follows.
+}
+
+// source returns the stretch after a name, or the first one if the name is empty. It has about limit entries or names.
+type source func(ctx context.Context, after string, limit int) (stretch, error)
+
+// candidate is a key that may belong to the page.
+type candidate struct {
+	name string // name is its place in the order (see coord.QueryCursor.Name).
+	key  string
+	coord.KeyMetadata
+	value []byte
+	state state
+}
+
+// state is what a page knows of a candidate.
+type state uint8
+
+const (
+	unread   state = iota // Only a quorum read can tell. KeyMetadata.Size is a guess, or coord.UnknownSize.
+	matching              // The metadata is of a committed version that matches, and so is the value if it is wanted.
+	rejected
+)
+
+// page is a page that is being filled.
+type page struct {
+	*query
+	plan     *plan    // plan is nil in a scan.
+	fields   []string // fields are those that the filter and the plan need of a value.
+	document term.Document
+
+	result coord.QueryPage
+	bytes  int // bytes is the size of the keys and values in the result.
+
+	ends       time.Time // ends is when maxTime is over. It is zero during the first scan.
+	sizeToCome int       // sizeToCome is the size that is assumed of an unknown value.
+}
+
+func (q *query) newPage(plan *plan) *page {
+	p := &page{query: q, plan: plan, fields: q.filter.Fields(), sizeToCome: maxPageBytes}
+	if plan != nil {
+		p.fields = append(p.fields, plan.free...)
+	}
+	return p
+}
+
+func (p *page) room() int { return min(max(p.Limit, 1), coord.MaxScanPage) - p.result.Count }
+
+// visitsLeft returns how many more entries or names the page may visit.
+func (p *page) visitsLeft() int {
+	return min(cmp.Or(p.MaxVisited, maxVisited), maxVisited) - p.cost.Visited
+}
+
+// filters reports whether a committed candidate can still be rejected by its value.
+func (p *page) filters() bool { return p.plan == nil || len(p.plan.rest) > 0 }
+
+func (p *page) returnsValues() bool { return p.Values && !p.Count }
+
+func (p *page) needsValues() bool { return p.filters() || p.returnsValues() }
+
+func (p *page) exhausted() bool {
+	return p.cost.Reads >= maxReads || p.cost.Bytes >= maxFetchedBytes || time.Now().After(p.ends)
+}
+
+// fill takes stretches until the page is full, or has cost too much. The limit applies last, so stale entries and
+// filters can make a page short, but never end a query.
+func (p *page) fill(ctx context.Context, next source) (coord.QueryPage, error) {
+	var after string
+	if p.After != nil {
+		after = p.After.Name
+	}
+
+	for limit := p.room(); ; {
+		s, err := next(ctx, after, max(min(limit, maxStretch, p.visitsLeft()), 1))
+		if err != nil {
+			return coord.QueryPage{}, err
+		}
+		if p.ends.IsZero() {
+			p.ends = time.Now().Add(maxTime) // The first scan does not count, because it may wait for a silent node.
+		}
+
+		taken, err := p.take(ctx, s.candidates)
+		if err != nil {
+			return coord.QueryPage{}, err
+		}
+		switch {
+		case taken == 0 && len(s.candidates) > 0:
+			return p.endAfter(after), nil
+		case taken < len(s.candidates):
+			return p.endAfter(s.candidates[taken-1].name), nil
+		case s.end == "":
+			return p.result, nil
+		case p.room() == 0 || p.visitsLeft() <= 0 || p.exhausted():
+			return p.endAfter(s.end), nil
+		}
+
+		// The next stretch is twice as long as one that would fill the page, if the same share were left out again.
+		after = s.end
+		limit = 2 * p.room() * (1 + p.cost.Visited/(p.result.Count+1))
+	}
+}
+
+// endAfter returns the result, with a cursor after a name.
+func (p *page) endAfter(name string) coord.QueryPage {
+	p.result.Next = &coord.QueryCursor{Query: p.hash, Name: name}
+	if p.plan != nil {
+		p.result.Next.Index = p.plan.index.ID()
+	}
+	return p.result
+}
+
+// take adds the first matching candidates to the page, and returns how many candidates it has passed.
+// An empty page passes at least one.
+func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err error) {
+	for i := range candidates {
+		c := &candidates[i]
+		if c.state == unread {
+			if p.room() == 0 || (i > 0 && p.exhausted()) {
+				return i, nil
+			}
+			if err := p.read(ctx, p.nextReads(candidates[i:])); err != nil {
+				return i, err
+			}
+		}
+		if c.state == rejected {
+			continue
+		}
+		if !p.fits(c) {
+			return i, nil
+		}
+		p.add(c)
+	}
+	return len(candidates), nil
+}
+
+func (p *page) fits(c *candidate) bool {
+	most := min(cmp.Or(p.MaxBytes, maxPageBytes), maxPageBytes)
+	return p.room() > 0 && (len(p.result.Keys) == 0 || p.bytes+len(c.key)+len(c.value) <= most)
+}
+
+func (p *page) add(c *candidate) {
+	r := &p.result
+	r.Count++
+	if p.Count {
+		return
+	}
+	if p.Values {
+		r.Values = append(r.Values, coord.ListedValue{Index: len(r.Keys), Value: c.value, Expires: c.Expires})
+	}
+	r.Keys = append(r.Keys, c.key)
+	r.Metadata = append(r.Metadata, c.KeyMetadata)
+	p.bytes += len(c.key) + len(c.value)
+}
+
+// trust decides a candidate whose metadata and value are those of a committed, live version.
+func (p *page) trust(c *candidate, value []byte) {
+	p.cost.Bytes += len(value)
+	if p.filters() && !p.matches(value) {
+		c.state = rejected
+		return
+	}
+	p.accept(c, value)
+}
+
+func (p *page) accept(c *candidate, value []byte) {
+	c.state = matching
+	if p.returnsValues() {
+		c.value = value
+	}
+}
+
+func (p *page) matches(value []byte) bool {
+	return p.document.Read(value, p.fields) && p.filter.Matches(&p.document)
+}
+
+// nextReads returns the first unread candidates, as many as can be read at once.
+func (p *page) nextReads(candidates []candidate) (window []*candidate) {
+	bytes := 0
+	for i := 0; i < len(candidates) && len(window) < maxReadsAtOnce; i++ {
+		c := &candidates[i]
+		if c.state != unread {
+			continue
+		}
+		if c.Size == coord.UnknownSize {
+			bytes += p.sizeToCome
+		} else {
+			bytes += c.Size
+		}
+		if len(window) > 0 && bytes > maxPageBytes {
+			break
+		}
+		window = append(window, c)
+	}
+	return window
+}
+
+// read decides some candidates by quorum reads. One without a name gets it from its value.
+func (p *page) read(ctx context.Context, window []*candidate) error {
+	found := make([]coord.KeyVersion, len(window))
+	for i, c := range window {
+		found[i] = coord.KeyVersion{Key: c.key, Undecided: true}
+	}
+	// A read trusts an expiry that lies before its start. A later one may have been extended meanwhile.
+	began := p.Cluster.Clock.Wall()
+	p.cost.Reads += len(window)
+	if err := p.Settle(ctx, p.Tenant, found, false); err != nil {
+		return err
+	}
+
+	p.sizeToCome /= 2 // The window for unknown values doubles, as long as they turn out to be small.
+	for i, c := range window {
+		v := &found[i].Version
+		p.sizeToCome = max(p.sizeToCome, len(v.Value))
+		c.state = rejected
+		if !v.Live(began) || v.Type != coord.TypeString || !p.matches(v.Value) {
+			continue
+		}
+
+		if p.plan != nil {
+			name := coord.EntryName(p.document.Join(p.plan.free), c.key)
+			if c.name != "" && c.name != name {
+				continue // The entry is of another version. This one has its own entry, or a write has just moved it.
+			}
+			c.name = name
+		}
+		c.KeyMetadata = coord.KeyMetadata{Change: v.Change(), Size: len(v.Value), Expires: v.Expires}
+		p.accept(c, v.Value)
+	}
+	return nil
+}

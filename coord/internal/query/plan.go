@@ -1,0 +1,161 @@
+package query
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// plan is how an index serves a query.
+type plan struct {
+	index *coord.Index
+	fixed []string       // fixed is coord.IndexRequest.Fixed.
+	free  []string       // free has the index's fields after the fixed ones. They order the entries.
+	names coord.Interval // names bounds the entries by the first free field. It is zero if that has no bounds.
+	rest  term.Filter    // rest has the conditions that only a value can decide.
+}
+
+func (p *plan) fixedFields() int { return len(p.index.Fields) - len(p.free) }
+
+func (p *plan) bounded() bool { return p.names != coord.Interval{} }
+
+func (p *plan) selectsNothing() bool {
+	return len(p.fixed) == 0 || (p.bounded() && p.names.Low >= p.names.High)
+}
+
+// plans returns the ways to serve the query: first those that fix most fields, and among them the oldest index.
+func (q *query) plans(indexes []coord.Index) (plans []*plan, err error) {
+	for i := range indexes {
+		x := &indexes[i]
+		if prefix, ok := x.PrefixOf(q.Prefix); !ok || prefix != q.Prefix || !x.Tenants.Match(q.Tenant) {
+			continue
+		}
+		if q.After != nil && q.After.Index != x.ID() {
+			continue // A cursor has a meaning only in its own index.
+		}
+		if p := newPlan(x, q.filter, q.OrderBy); p != nil {
+			plans = append(plans, p)
+		}
+	}
+	if len(plans) == 0 {
+		return nil, q.missingIndex()
+	}
+	slices.SortStableFunc(plans, func(a, b *plan) int { return b.fixedFields() - a.fixedFields() })
+	return plans, nil
+}
+
+// newPlan returns the plan for an index, or nil if the index does not fit.
+func newPlan(x *coord.Index, filter term.Filter, orderBy []string) *plan {
+	p := &plan{index: x, fixed: []string{""}, free: x.Fields, rest: slices.Clone(filter)}
+	for len(p.free) > len(orderBy) {
+		at := p.equalityOn(p.free[0])
+		if at < 0 {
+			break
+		}
+		p.fix(at)
+	}
+	if len(p.free) > 0 {
+		p.narrow()
+	}
+
+	switch {
+	case slices.ContainsFunc(p.free, term.IsArray):
+		return nil // A key would appear once for each element, and not at all without one.
+	case len(orderBy) > 0 && !slices.Equal(p.free, orderBy):
+		return nil
+	case len(orderBy) == 0 && p.fixedFields() == 0 && !p.bounded():
+		return nil // This would be a scan that nobody has asked for.
+	}
+	return p
+}
+
+// equalityOn returns the place in p.rest of a condition that can fix a field, or -1.
+// Only one fixed field may have alternatives, or their numbers would multiply.
+func (p *plan) equalityOn(field string) int {
+	return slices.IndexFunc(p.rest, func(c term.Condition) bool {
+		return c.Field == field && c.IsEquality() && min(len(c.Terms), len(p.fixed)) <= 1
+	})
+}
+
+// fix fixes the first free field by the condition p.rest[at].
+func (p *plan) fix(at int) {
+	var fixed []string
+	for _, earlier := range p.fixed {
+		for _, value := range p.rest[at].Terms {
+			fixed = append(fixed, earlier+value.Low)
+		}
+	}
+	p.fixed = fixed
+	p.free = p.free[1:]
+	p.rest = slices.Delete(p.rest, at, at+1)
+}
+
+// narrow bounds the entries by the conditions on the first free field.
+func (p *plan) narrow() {
+	bounds := func(c term.Condition) bool { return c.Field == p.free[0] && !c.IsNegation() }
+	for _, c := range p.rest {
+		if bounds(c) {
+			names := cmp.Or(p.names, term.All())
+			around := hull(c.Terms)
+			p.names = coord.Interval{Low: max(names.Low, around.Low), High: min(names.High, around.High)}
+		}
+	}
+	// The hull of several intervals also has terms that do not match.
+	p.rest = slices.DeleteFunc(p.rest, func(c term.Condition) bool { return bounds(c) && len(c.Terms) == 1 })
+}
+
+// hull returns the least interval that contains some intervals of terms.
+func hull(intervals []coord.Interval) coord.Interval {
+	all := coord.Interval{Low: term.All().High}
+	for _, i := range intervals {
+		all = coord.Interval{Low: min(all.Low, i.Low), High: max(all.High, i.High)}
+	}
+	return all
+}
+
+// missingIndex returns the error of a query that no index fits.
+func (q *query) missingIndex() error {
+	if q.After != nil {
+		return fmt.Errorf("%w: the index of the page token was deleted; begin again without the token",
+			coord.ErrIndexNotFound)
+	}
+	x := coord.Index{Tenants: coord.TenantPattern(q.Tenant), Prefix: q.Prefix, Fields: q.wantedFields()}
+	if len(x.Fields) == 0 {
+		return fmt.Errorf("%w: an index needs order_by, or a condition with =, in or a bound, "+
+			"and = or in on a field with []; add one, or set scan to read all keys of the prefix",
+			coord.ErrIndexNotFound)
+	}
+	otherwise := "set scan to read all keys of the prefix, or "
+	if len(q.OrderBy) > 0 {
+		otherwise = ""
+	}
+	return fmt.Errorf("%w: none fits this query; %screate one (for all tenants with -tenants '*'): %s",
+		coord.ErrIndexNotFound, otherwise, x.Command("create"))
+}
+
+// wantedFields returns the fields of an index that would fit: the equalities, and then the order or else a range.
+func (q *query) wantedFields() (fields []string) {
+	last := q.OrderBy
+	for _, c := range q.filter {
+		if len(last) == 0 && !c.IsEquality() && !c.IsNegation() && !term.IsArray(c.Field) {
+			last = []string{c.Field}
+		}
+	}
+
+	for _, operator := range []string{"=", "in"} {
+		for _, c := range q.filter {
+			longer := coord.Index{Tenants: coord.AllTenants, Fields: slices.Concat(fields, []string{c.Field}, last)}
+			if c.Operator != operator || term.CheckIndex(&longer) != nil {
+				continue
+			}
+			fields = append(fields, c.Field)
+			if operator == "in" {
+				break
+			}
+		}
+	}
+	return append(fields, last...)
+}
