@@ -37,6 +37,9 @@ func options(fs *files, m memory, maxOpenFiles int, log *logger) *pebble.Options
 	// Table statistics stay on, or Pebble would leak memory (findings/pebble-disabled-stats-accumulate.sh).
 	// Of the compactions that they enable, those for dense tombstones are left to the eraser, which paces its work.
 	o.Experimental.TombstoneDenseCompactionThreshold = -1
+	// Manifests have keys with parts of values. The eraser could not wait until one has grown to the default size.
+	o.MaxManifestFileSize = 1
+
 	// Pebble counts memtables as part of the block cache.
 	o.CacheSize = m.blockCache + memTables*int64(o.MemTableSize)
 	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)

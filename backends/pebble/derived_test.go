@@ -51,8 +51,8 @@ func newLossCase(t *testing.T) *lossCase {
 	for i := range int64(100) {
 		key := []string{userKey(random.IntN(40)), stampedKey(int(i)), receiptKey(int(i))}[i%5/3*(1+i%2)]
 		mustApply(t, n, key, []coord.Version{
-			testVersion(now+i, []byte("short")),
-			testVersion(now+i, make([]byte, inlineBytes+1)),
+			testVersion(now+i, document("a", i, 0)),
+			testVersion(now+i, document("a", i, inlineBytes)),
 			expiringVersion(now+i, now+int64(time.Hour), 10),
 			deletion(now + i),
 		}[random.IntN(4)])
@@ -76,7 +76,7 @@ func newLossCase(t *testing.T) *lossCase {
 
 	recordTenant(t, n, coord.TenantRecord{ID: "t"})
 	// An index that has not begun would pass every check.
-	must.Succeed(t, n.ensureEpoch(t.Context(), coord.NewestClusterVersion.FirstEpoch()))
+	define(t, n, indexOn("", "a"))
 	must.Succeed(t, do(n, roundCall(coord.CallPrepareKeys, now+1000, "promised", "with it")).Err)
 	time.Sleep(time.Second) // The node builds its indexes, and writes a checkpoint.
 	must.Succeed(t, n.tasks.run(t.Context(), 0, n.saveProgress))
@@ -119,6 +119,7 @@ func (c *lossCase) suffer(l *loss) {
 	t := c.t
 	c.loss = l
 	c.rebuilt = openTestNode(t, NodeOptions{})
+	define(t, c.rebuilt, indexOn("", "a"))
 	for _, key := range c.keys {
 		if !slices.ContainsFunc(l.tokens, func(s ring.Span) bool { return s.Contains(key.Token) }) {
 			mustApply(t, c.rebuilt, key.Key, read(c.node, key.Key).Held)
@@ -144,7 +145,7 @@ func (c *lossCase) same(show func(*Node) any) error {
 func (c *lossCase) check(d derived) error {
 	t, n := c.t, c.node
 	switch d := d.(type) {
-	case index:
+	case index, *secondaryIndexes:
 		return n.VerifyIndexes(t.Context())
 	case *cache:
 		return c.same(func(n *Node) any {
@@ -244,7 +245,7 @@ func TestDerivedStructuresOutlastEveryLoss(t *testing.T) {
 func TestIndexesHaveTheirOwnNamespaces(t *testing.T) {
 	taken := []byte{
 		'm', layout.Tenant, layout.LowWater, layout.Record, layout.Value, layout.Tree, layout.Watch, layout.Change,
-		layout.Mark, layout.Promise,
+		layout.Mark, layout.Promise, layout.Secondary,
 	}
 	for _, x := range openTestNode(t, NodeOptions{}).indexer.indexes {
 		if slices.Contains(taken, x.namespace()) {

@@ -309,10 +309,7 @@ func (e *eraser) advance(ctx context.Context, pass *erasePass) error {
 	// The write-ahead logs have values of all segments, so they are replaced once, before the first is called clean.
 	rewriter := e.rewriter(ctx, pass, progress)
 	if !pass.logsReplaced {
-		e.db.files.noReuse.Store(true)
-		err := rewriter.ReplaceLogs(ctx)
-		e.db.files.noReuse.Store(false)
-		if err != nil {
+		if err := e.replaceLogs(ctx, rewriter); err != nil {
 			return err
 		}
 		pass.logsReplaced = true
@@ -320,6 +317,16 @@ func (e *eraser) advance(ctx context.Context, pass *erasePass) error {
 	stretch := erasure.Stretch(left, metrics.DiskSpaceUsage())
 	if err := rewriter.ReplaceTables(ctx, stretch); err != nil {
 		return err
+	}
+	if stretch[0] == erasure.Terms {
+		// Terms are in Pebble's keys. As the bounds of the old tables, some have reached the manifests, and the logs
+		// of the rewrite itself.
+		if err := e.replaceLogs(ctx, rewriter); err != nil {
+			return err
+		}
+		if err := rewriter.ReplaceManifests(ctx); err != nil {
+			return err
+		}
 	}
 
 	progress.Report(1 - float64(len(left)-len(stretch))/total)
@@ -329,6 +336,12 @@ func (e *eraser) advance(ctx context.Context, pass *erasePass) error {
 		freed := (pass.deleted/int64(pass.dirty) + 1) * int64(len(stretch))
 		e.space.Deleted.Store(max(e.space.Deleted.Load()-freed, 0))
 	})
+}
+
+func (e *eraser) replaceLogs(ctx context.Context, rewriter *erasure.Rewriter) error {
+	e.db.files.noReuse.Store(true)
+	defer e.db.files.noReuse.Store(false)
+	return rewriter.ReplaceLogs(ctx)
 }
 
 // rewriter returns a Rewriter with the pace of a pass.

@@ -6,8 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -77,7 +77,7 @@ func (r *Rewriter) ReplaceLogs(ctx context.Context) error {
 	// A commit that is in progress could give an old log a new name, so the list is made between commits.
 	var old []string
 	var listErr error
-	err := r.Commit(func(*layout.Batch) { old, listErr = r.files(".log") })
+	err := r.Commit(func(*layout.Batch) { old, listErr = r.files("*.log") })
 	if err = cmp.Or(err, listErr); err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (r *Rewriter) ReplaceLogs(ctx context.Context) error {
 			return err
 		}
 		backoff.Sleep(ctx, pause(attempt))
-		present, err := r.files(".log")
+		present, err := r.files("*.log")
 		if err != nil {
 			return err
 		}
@@ -97,6 +97,32 @@ func (r *Rewriter) ReplaceLogs(ctx context.Context) error {
 		}
 	}
 	return fmt.Errorf("the old log %s is not removed", old[0])
+}
+
+// ReplaceManifests flushes until all present manifests are gone. A manifest has the first and the last key of every
+// table that has existed in its time. Pebble cannot be asked for a new one, but begins one after enough changes.
+func (r *Rewriter) ReplaceManifests(ctx context.Context) error {
+	const manifests = "MANIFEST-*"
+	const flushEvery = 50 * time.Millisecond
+	old, err := r.files(manifests)
+	for err == nil && len(old) > 0 {
+		// The key does not exist. Its tombstone only gives the flush a table to write.
+		if err := r.Commit(func(b *layout.Batch) { b.Remove([]byte{layout.Secondary}) }); err != nil {
+			return err
+		}
+		if err := r.Pace(0, func() error { return r.flush(ctx) }); err != nil {
+			return err
+		}
+		backoff.Sleep(ctx, flushEvery)
+
+		var present []string
+		present, err = r.files(manifests)
+		old = common(old, present)
+	}
+	if err != nil {
+		return err
+	}
+	return r.syncDir()
 }
 
 // pause returns how long to wait for Pebble, which removes files in the background.
@@ -145,6 +171,10 @@ func (r *Rewriter) ReplaceTables(ctx context.Context, stretch []Segment) error {
 	if err := r.awaitRemovals(ctx); err != nil {
 		return err
 	}
+	return r.syncDir()
+}
+
+func (r *Rewriter) syncDir() error {
 	dir, err := r.FS.OpenDir(r.Dir)
 	if err != nil {
 		return err
@@ -244,7 +274,7 @@ func (r *Rewriter) awaitRemovals(ctx context.Context) error {
 
 // unusedFiles returns the files of tables that are no part of the database.
 func (r *Rewriter) unusedFiles() ([]string, error) {
-	names, err := r.files(".sst")
+	names, err := r.files("*.sst")
 	if err != nil {
 		return nil, err
 	}
@@ -262,9 +292,13 @@ func (r *Rewriter) tables(keys pebble.KeyRange) ([]pebble.SSTableInfo, error) {
 	return slices.Concat(levels...), err
 }
 
-func (r *Rewriter) files(suffix string) ([]string, error) {
+// files returns the names in the directory that match a pattern.
+func (r *Rewriter) files(pattern string) ([]string, error) {
 	names, err := r.FS.List(r.Dir)
-	return slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, suffix) }), err
+	return slices.DeleteFunc(names, func(name string) bool {
+		matches, _ := path.Match(pattern, name) // The patterns are constants.
+		return !matches
+	}), err
 }
 
 // common removes the names from a that b lacks.
