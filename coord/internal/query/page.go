@@ -146,7 +146,7 @@ func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err
 	for i := range candidates {
 		c := &candidates[i]
 		if c.state == unread {
-			if p.room() == 0 || (i > 0 && p.exhausted()) {
+			if !p.fits(c) || (i > 0 && p.exhausted()) {
 				return i, nil
 			}
 			if err := p.read(ctx, p.nextReads(candidates[i:])); err != nil {
@@ -164,9 +164,13 @@ func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err
 	return len(candidates), nil
 }
 
+// fits reports whether the page has room for a candidate. That spares the read of a value which is too large.
 func (p *page) fits(c *candidate) bool {
-	most := min(cmp.Or(p.MaxBytes, maxPageBytes), maxPageBytes)
-	return p.room() > 0 && (len(p.result.Keys) == 0 || p.bytes+len(c.key)+len(c.value) <= most)
+	bytes := p.bytes + len(c.key)
+	if p.returnsValues() {
+		bytes += c.Size
+	}
+	return p.room() > 0 && (len(p.result.Keys) == 0 || bytes <= min(cmp.Or(p.MaxBytes, maxPageBytes), maxPageBytes))
 }
 
 func (p *page) add(c *candidate) {
@@ -197,6 +201,7 @@ func (p *page) accept(c *candidate, value []byte) {
 	c.state = matching
 	if p.returnsValues() {
 		c.value = value
+		c.Size = len(value)
 	}
 }
 

@@ -18,7 +18,9 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -76,6 +78,11 @@ func (q *query) parse() (err error) {
 	if q.Scan && len(q.OrderBy) > 0 {
 		return fmt.Errorf("%w: scan and order_by are both set, but only an index can order a result: "+
 			"leave out one of them", coord.ErrInvalidRequest)
+	}
+	if !q.Scan && slices.Contains(strings.Split(q.Prefix, "/"), "*") {
+		// An index would serve the keys that really have a "*", and so seem to say that nothing matches.
+		return fmt.Errorf("%w: the prefix has a *, which only an index's definition may have; "+
+			"want one such as order/ or user/7/order/", coord.ErrInvalidRequest)
 	}
 
 	q.hash = q.fingerprint()
