@@ -320,31 +320,30 @@ func TestEntriesCountForTheSizeOfTheirKeyspace(t *testing.T) {
 func TestFinishedJobsAndFormerLocksCostAQueryNothing(t *testing.T) {
 	x := indexOn("", "a")
 	withIndex(t, x, func(t *testing.T, n *Node) {
-		const jobs = 20_000
+		const jobs = 1000
 		all := numbers(jobs)
 		applyAll(t, n, "t", all, func(i int) coord.Version { return locked(numbered(i)) })
-		snapshot := n.db.NewSnapshot() // It keeps a compaction from dropping the tombstones.
-		defer snapshot.Close()
 		applyAll(t, n, "t", all, func(int) coord.Version { return deletion(2) })
 		mustApply(t, n, "waiting", numbered(jobs/2))
-		must.Succeed(t, n.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
-		time.Sleep(time.Second)
 
-		blocksOfQuery := func(order coord.Order) int64 {
-			before := visitedBlocks(n)
-			if got := indexedKeys(t, n, entriesOf(x, order, 10)); !slices.Equal(got, []string{"waiting"}) {
-				t.Fatalf("the query finds %q", got)
-			}
-			return visitedBlocks(n) - before
+		stepsOfQuery := func(order coord.Order) uint64 {
+			db := &observedReader{Reader: n.db}
+			rows := must.Value(n.secondary.Open(db, new(entriesOf(x, order, 10))))(t)
+			defer rows.Close(0)
+			_, _, err := rows.Marks()
+			must.Succeed(t, cmp.Or(err, rows.Entries(ignoreEntry)))
+			return db.it.Stats().InternalStats.PointCount
 		}
-		first := blocksOfQuery(coord.ByName)
+		first := stepsOfQuery(coord.ByName)
 		for _, order := range []coord.Order{coord.ByName, coord.ByNameReversed} {
-			if again := blocksOfQuery(order); again > first/4 {
-				t.Errorf("the first query has read %d blocks, and a later one %d", first, again)
+			if again := stepsOfQuery(order); first < 2*jobs || again > 2 {
+				t.Errorf("the first query has taken %d steps, and a later one %d", first, again)
 			}
 		}
 	})
 }
+
+func ignoreEntry(coord.Position, []byte) (more bool, _ error) { return true, nil }
 
 func TestGapHidesNoEntryThatCameDuringItsWalk(t *testing.T) {
 	x := indexOn("", "a")
@@ -355,7 +354,7 @@ func TestGapHidesNoEntryThatCameDuringItsWalk(t *testing.T) {
 
 		rows := must.Value(n.secondary.Open(n.db, &req))(t)
 		mustApply(t, n, "during", numbered(30))
-		must.Succeed(t, rows.Entries(func(coord.Position, []byte) (bool, error) { return true, nil }))
+		must.Succeed(t, rows.Entries(ignoreEntry))
 		rows.Close(0)
 		mustApply(t, n, "after", numbered(60))
 
