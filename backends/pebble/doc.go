@@ -24,6 +24,7 @@
 // The heads of all keys, and then short values, stay in memory as far as the memory allows. A pool of readers
 // serves the remaining reads. The uncached keys of one batch or page are read concurrently too.
 // Listings skip the dead names that coordinators have reported (gaps.go and hide.go).
+// Queries list the entries of secondary indexes (secondary.go).
 //
 // # Failures
 //

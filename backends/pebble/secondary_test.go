@@ -406,6 +406,12 @@ func TestNoFileKeepsADeletedTerm(t *testing.T) {
 			withErasingNode(t, func(n *erasingNode) {
 				define(n.t, n.Node, indexOn("", "a"))
 				awaitBuilds(n.t, n.Node)
+				n.sink()
+				for i := range byte(50) { // With few tables, Pebble would soon replace its manifests unasked.
+					storeRaw(n.t, n.Node, []byte{'a', i}, nil)
+					n.check(n.db.Compact(n.t.Context(), []byte{'a', i}, []byte{'a', i, 0}, false))
+				}
+
 				var terms [][]byte
 				for i := range int64(6) {
 					text := cryptorand.Text() + cryptorand.Text() + cryptorand.Text()
