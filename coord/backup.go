@@ -39,6 +39,7 @@ type BackupStart struct {
 	BaseIndex int
 	// Changes is nil if every tenant must be exported.
 	Changes *BackupChanges
+	Indexes []Index // Indexes are the definitions of the secondary indexes, oldest first.
 }
 
 // BackupChanges says which tenants an incremental backup must export. It may skip a tenant that its base holds

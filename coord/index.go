@@ -67,6 +67,11 @@ func (x *Index) ID() IndexID {
 	return max(IndexID(hashOf(text)), 1)
 }
 
+// Equal reports whether two definitions are the same.
+func (x *Index) Equal(y Index) bool {
+	return x.Tenants == y.Tenants && x.Prefix == y.Prefix && slices.Equal(x.Fields, y.Fields)
+}
+
 // PrefixOf returns the concrete prefix of a key: its beginning that matches Prefix, such as "user/7/order/" for
 // "user/*/order/". The result ok is false if there is none.
 func (x *Index) PrefixOf(key string) (prefix string, ok bool) {
@@ -87,17 +92,18 @@ func (x *Index) PrefixOf(key string) (prefix string, ok bool) {
 }
 
 // String names the index among those of one tenant, as in "order/ status placed".
-func (x *Index) String() string { return shellWords(append([]string{x.Prefix}, x.Fields...)...) }
+func (x *Index) String() string { return ShellLine(append([]string{x.Prefix}, x.Fields...)...) }
 
 // Command returns the command line with a verb, create or delete, for the index.
 func (x *Index) Command(verb string) string {
-	return fmt.Sprintf("coordinator index %s -tenants %s %s", verb, shellWords(string(x.Tenants)), x)
+	return fmt.Sprintf("coordinator index %s -tenants %s %s", verb, ShellLine(string(x.Tenants)), x)
 }
 
-// shellWords joins words, and quotes those that a POSIX shell could change.
-func shellWords(words ...string) string {
+// ShellLine joins words to a command line, and quotes those that a POSIX shell could change.
+func ShellLine(words ...string) string {
 	special := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-:", r)
+		alphanumeric := r < utf8.RuneSelf && (unicode.IsLetter(r) || unicode.IsDigit(r))
+		return !alphanumeric && !strings.ContainsRune("-_./:=,@%+", r)
 	}
 	quoted := slices.Clone(words)
 	for i, word := range words {
@@ -117,6 +123,29 @@ type IndexProgress struct {
 	Crowded  int64   // Crowded counts the keys that have a mark instead, which every query reads.
 	Bytes    int64   // Bytes is the size of the entries, as quotas count it.
 	Stuck    string  // Stuck is why the last step of the build has failed, or empty. It names no key and no value.
+}
+
+// IndexState is an index with its state on all storage nodes.
+type IndexState struct {
+	Index
+	Usable bool // Usable is set if the nodes that have built the index suffice for every query.
+	Nodes  []IndexOnNode
+}
+
+// IndexOnNode is what a coordinator has learned of an index from one node.
+type IndexOnNode struct {
+	IndexProgress // IndexProgress is zero if the node has not responded, or lacks the definition.
+	Node          string
+	Unavailable   error // Unavailable is NodeState.Unavailable.
+}
+
+// Index returns the state of an index on the node.
+func (n *NodeState) Index(id IndexID) IndexOnNode {
+	state := IndexOnNode{Node: n.ID, Unavailable: n.Unavailable}
+	if at := slices.IndexFunc(n.Indexes, func(p IndexProgress) bool { return p.ID == id }); at >= 0 {
+		state.IndexProgress = n.Indexes[at]
+	}
+	return state
 }
 
 // IndexRequest is a brief listing of the entries of a secondary index, with the marks of the same instant.

@@ -19,6 +19,8 @@ type Counters struct {
 	Watches        int64  // Watches is the number of open watches.
 	Catalog        CatalogStats
 	WatchResyncs   uint64 // WatchResyncs counts how often a watch sent all keys again after possibly missing changes.
+	QueryVisits    uint64 // QueryVisits is the sum of all QueryCost.Visited.
+	QueryReads     uint64 // QueryReads is the sum of all QueryCost.Reads.
 	WatchExpiries  uint64 // WatchExpiries counts the expired keys that watches have sent.
 	StampsOffered  bool   // StampsOffered is set while responses carry the time for a Stamp.
 	Transactions   TransactionStats
@@ -77,6 +79,7 @@ type NodeState struct {
 	SlowCommit   time.Duration // SlowCommit is Heartbeat.SlowCommit, or 0 without a connection to the node.
 	// Foreign is set if the node is Unavailable because the node holds the data of another cluster.
 	Foreign bool
+	Indexes []IndexProgress // Indexes is nil unless the node was asked.
 }
 
 var errClockBehind = fmt.Errorf("%w: its clock is too far behind", ErrReplicaRejected)

@@ -40,6 +40,7 @@ type Coordinator struct {
 	// Transactions runs transactions, and the reads and conditional writes that wait for their locks.
 	Transactions *txn.Manager
 	Queries      *query.Runner
+	Indexes      query.Indexes
 	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and moves the data between them.
 	Repairs      *repair.Repairer
 	Erasure      *erase.Service
@@ -121,6 +122,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Permit: state.Tenants.ResolvePermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
 	})
 	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: c.Transactions.Settle}
+	c.Indexes = query.Indexes{Cluster: state}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,

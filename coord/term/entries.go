@@ -11,10 +11,10 @@ import (
 )
 
 // A key is crowded in an index if its array has more than MaxElements elements, or if its entries would have more than
-// maxEntriesBytes. That bounds what one write costs a node.
+// MaxEntriesBytes. That bounds what one write costs a node.
 const (
 	MaxElements     = 256
-	maxEntriesBytes = 128 << 10
+	MaxEntriesBytes = 128 << 10
 )
 
 // Entries are the terms under which an index has one value. The zero value has none.
@@ -43,7 +43,7 @@ func (d *Document) Entries(key string, fields []string) Entries {
 	}
 	slices.Sort(e.Elements)
 	e.Elements = slices.Compact(e.Elements)
-	if e.Bytes(key) > maxEntriesBytes {
+	if e.Bytes(key) > MaxEntriesBytes {
 		return Entries{Crowded: true}
 	}
 	return e

@@ -108,6 +108,9 @@ func appendNumber(dst, number []byte) []byte {
 // maxTextBytes is how much of a text decides its order. A hash keeps longer texts apart.
 const maxTextBytes = 256
 
+// MaxBytes is the length of the longest term, which is that of a long text of NULs.
+const MaxBytes = 1 + 2*maxTextBytes + 2 + sha256.Size
+
 // In the term of a text, one of these bytes follows each NUL.
 const (
 	endOfText   = 1

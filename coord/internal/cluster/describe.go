@@ -164,6 +164,7 @@ func addDescription(s *coord.NodeState, who *coord.NodeDescription, t *coord.Top
 	s.Version = who.Version
 	s.Supports = who.Supports
 	s.DiskFull = who.DiskFull
+	s.Indexes = who.Indexes
 	s.Foreign = s.Unavailable == nil && who.Cluster != "" && who.Cluster != t.Cluster
 	if s.Foreign {
 		s.Unavailable = topology.ForeignNodeError(s.StorageNode, who.Cluster)

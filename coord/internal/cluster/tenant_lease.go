@@ -31,10 +31,17 @@ func (t *Tenants) renewLease(pollTook time.Duration) {
 // obeys the change. The wait ignores the caller's deadline, because an error would hide the success.
 func (t *Tenants) publish(ctx context.Context, id string, failure error) error {
 	t.cache.Invalidate(id) // The change may take effect in spite of an error.
-	if failure == nil && !t.alone(ctx) {
-		backoff.Sleep(t.life, t.lease()+coord.LimitsDelay)
+	if failure == nil {
+		t.AwaitCoordinators(ctx)
 	}
 	return failure
+}
+
+// AwaitCoordinators waits until every coordinator that reaches the nodes has polled them for the changes so far.
+func (t *Tenants) AwaitCoordinators(ctx context.Context) {
+	if !t.alone(ctx) {
+		backoff.Sleep(t.life, t.lease()+coord.LimitsDelay)
+	}
 }
 
 // alone reports whether no other coordinator runs. A remote store does not list those that cannot reach it.

@@ -21,6 +21,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -29,13 +30,16 @@ import (
 	"github.com/pairdb/coordinator/coord/term"
 )
 
-// Runner runs queries. All fields are required. A Runner is safe for concurrent use.
+// Runner runs queries. A Runner is safe for concurrent use.
 type Runner struct {
 	Cluster *cluster.Cluster
 	// List returns a page of a listing.
 	List func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Settle gives each undecided key the version that a quorum read finds, after waiting for any lock.
 	Settle func(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error
+
+	// Visits and Reads add up the costs of all queries, for the metrics.
+	Visits, Reads atomic.Uint64
 }
 
 // Query returns a page of a query. Each key is as reliable as a quorum read during the call. Across all pages, a key
@@ -55,6 +59,8 @@ func (r *Runner) Query(ctx context.Context, req coord.QueryRequest) (coord.Query
 	page, err := q.run(guard.Pinned(ctx))
 	page.Index = q.index
 	page.Cost = q.cost
+	r.Visits.Add(uint64(q.cost.Visited))
+	r.Reads.Add(uint64(q.cost.Reads))
 	return page, err
 }
 

@@ -11,6 +11,8 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 // Count formats a number with a noun in the singular or plural, such as "2 backups".
@@ -35,18 +37,7 @@ func Enumerate(conjunction string, words ...string) string {
 }
 
 // ShellLine joins words to a command line for a shell.
-func ShellLine(words ...string) string {
-	special := func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') &&
-			!strings.ContainsRune("-_./:=,@%+", r)
-	}
-	for i, word := range words {
-		if word == "" || strings.ContainsFunc(word, special) {
-			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(words, " ")
-}
+func ShellLine(words ...string) string { return coord.ShellLine(words...) }
 
 // Size formats a number of bytes with a binary unit.
 func Size(bytes int64) string {

@@ -71,6 +71,10 @@ func (j *judgement) judgeNodes() {
 			j.add(Degraded, "Node "+n.ID+" runs, but is not a member yet.",
 				"The migration that adds it has not begun.", AwaitMigration)
 		}
+		if at := slices.IndexFunc(n.Indexes, func(x coord.IndexProgress) bool { return x.Stuck != "" }); at >= 0 {
+			j.add(Degraded, fmt.Sprintf("The build of an index is stuck on node %s: %s.", n.ID, n.Indexes[at].Stuck),
+				"Its queries fail unless enough other replicas have built it.", UnblockIndex)
+		}
 		if n.DiskUsedFraction > diskFilling && !n.DiskFull {
 			filling = append(filling, fmt.Sprintf("%s (%.0f %%)", n.ID, 100*n.DiskUsedFraction))
 		}

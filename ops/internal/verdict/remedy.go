@@ -49,6 +49,7 @@ const (
 	FreeDisk
 	GrowDisk
 	SpeedUpDisk
+	UnblockIndex
 	FreeQuota
 	RaiseQuota
 	CorrectFile
@@ -121,8 +122,9 @@ func (r Remedy) Template() string {
 		AwaitRebuild:     "It is rebuilt by itself. Keep the other nodes and the metadata store running.",
 		AcceptDamage: "It is healed by itself if the other replicas have these keys. If they are lost for " +
 			"good: `coordinator node add -accept-data-loss %s %s`",
-		FreeDisk: "Enlarge the disk, delete keys, or add a storage node.",
-		GrowDisk: "Add a storage node, or enlarge the disk.",
+		FreeDisk:     "Enlarge the disk, delete keys, or add a storage node.",
+		UnblockIndex: "Remove the cause, and the build goes on by itself. See: coordinator index list",
+		GrowDisk:     "Add a storage node, or enlarge the disk.",
 		SpeedUpDisk: "Restart no other node. Check the volume, its limits and what else uses it. " +
 			"If it stays slow, start the node on a faster, empty disk.",
 		FreeQuota: "Delete keys, or raise the quota: `coordinator tenant set-limits %s -stored-bytes NUMBER`",

@@ -17,6 +17,10 @@ func (w *Writer) engine(s coord.Counters) {
 	w.Gauge("coordinator_watches", "Clients that watch keys.", float64(s.Watches))
 	w.Counter("coordinator_watch_resyncs_total",
 		"Watches that began again with all keys, because changes may have been missed.", s.WatchResyncs)
+	w.Counter("coordinator_query_visited_entries_total",
+		"Entries of indexes, and names in scans, that queries have visited.", s.QueryVisits)
+	w.Counter("coordinator_query_reads_total",
+		"Keys that queries have read at quorum, because they were large, locked, crowded or changing.", s.QueryReads)
 	w.Counter("coordinator_metadata_restorations_total",
 		"Times that the metadata store had gone back in time, and was restored from the storage nodes.",
 		s.Catalog.Restorations)

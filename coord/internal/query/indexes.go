@@ -1,0 +1,156 @@
+package query
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/topology"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// Indexes changes the definitions of the secondary indexes. They are a list in the topology, from which each node
+// builds and drops by itself. So there is no state to agree on, and no work for a coordinator to finish.
+// Indexes is safe for concurrent use.
+type Indexes struct{ Cluster *cluster.Cluster }
+
+// Known returns the definitions without I/O. The caller must not change them.
+func (s Indexes) Known() []coord.Index { return s.Cluster.View().Topology.Indexes }
+
+// Create defines an index unless it exists, and returns once every coordinator knows it. The nodes may still be
+// building it. Create fails with coord.ErrInvalidRequest or coord.ErrUpgradeUnfinished, or like any topology change.
+func (s Indexes) Create(ctx context.Context, x coord.Index) error {
+	if err := term.CheckIndex(&x); err != nil {
+		return err
+	}
+	return s.change(ctx, func(t *coord.Topology) ([]coord.Index, error) {
+		if t.ClusterVersion() < coord.ClusterVersion6 {
+			return nil, fmt.Errorf("%w: indexes need release 0.6.0 everywhere, and then: coordinator upgrade finish",
+				coord.ErrUpgradeUnfinished)
+		}
+		if slices.ContainsFunc(t.Indexes, x.Equal) {
+			return nil, cluster.ErrRepeated
+		}
+		all := append(slices.Clip(t.Indexes), x)
+		return all, checkLimits(all)
+	})
+}
+
+// Delete removes a definition, or fails with coord.ErrIndexNotFound. The nodes then drop its entries.
+func (s Indexes) Delete(ctx context.Context, x coord.Index) error {
+	if err := term.CheckIndex(&x); err != nil {
+		return err
+	}
+	return s.change(ctx, func(t *coord.Topology) ([]coord.Index, error) {
+		if !slices.ContainsFunc(t.Indexes, x.Equal) {
+			return nil, fmt.Errorf("%w: there is no index %s for the tenants %q; see: coordinator index list",
+				coord.ErrIndexNotFound, &x, x.Tenants)
+		}
+		return slices.DeleteFunc(slices.Clone(t.Indexes), x.Equal), nil
+	})
+}
+
+// change stores other definitions. The epoch stays, because no key moves, and a new one would cost a full backup.
+func (s Indexes) change(ctx context.Context, decide func(*coord.Topology) ([]coord.Index, error)) error {
+	err := s.Cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+		if t.Version == 0 {
+			return step, coord.ErrNotFounded
+		}
+		step.Next = topology.NextVersion(t)
+		step.Next.Indexes, err = decide(t)
+		return step, err
+	})
+	if err == nil {
+		s.Cluster.Tenants.AwaitCoordinators(ctx)
+	}
+	return err
+}
+
+// List returns the indexes, oldest first, and asks the nodes how far they are.
+func (s Indexes) List(ctx context.Context) (all []coord.IndexState) {
+	v := s.Cluster.View()
+	nodes := s.Cluster.Nodes(ctx, nil)
+	tenants := s.Cluster.Catalog().KnownTenants()
+
+	for _, x := range v.Topology.Indexes {
+		state := coord.IndexState{Index: x}
+		var complete []*cluster.Peer
+		for i := range nodes {
+			onNode := nodes[i].Index(x.ID())
+			state.Nodes = append(state.Nodes, onNode)
+			if onNode.Complete && onNode.Unavailable == nil {
+				complete = append(complete, v.Peers[onNode.Node])
+			}
+		}
+
+		state.Usable = len(complete) >= coord.Majority(len(v.Members))
+		for factor := range replicationFactors(tenants, x.Tenants) {
+			state.Usable = state.Usable && v.HasQuorums(factor, complete)
+		}
+		all = append(all, state)
+	}
+	return all
+}
+
+func replicationFactors(tenants []coord.TenantRecord, pattern coord.TenantPattern) map[int]bool {
+	factors := map[int]bool{}
+	for i := range tenants {
+		if pattern.Match(tenants[i].ID) {
+			factors[tenants[i].ReplicationFactor] = true
+		}
+	}
+	return factors
+}
+
+// checkLimits refuses too many definitions, in all or for one key.
+func checkLimits(all []coord.Index) error {
+	if len(all) > coord.MaxIndexes {
+		return fmt.Errorf("%w: the cluster has %d indexes, which is the most; let tenants share one with -tenants '*'",
+			coord.ErrInvalidRequest, coord.MaxIndexes)
+	}
+	// Patterns are nested or disjoint. So taken as an id, the narrowest of a tenant's patterns matches all of them.
+	for _, narrowest := range all {
+		var prefixes []string
+		for _, x := range all {
+			if x.Tenants.Match(string(narrowest.Tenants)) {
+				prefixes = append(prefixes, x.Prefix)
+			}
+		}
+		if overlapTooMuch(prefixes) {
+			return fmt.Errorf("%w: a key of the tenants %q could be in more than %d indexes; delete one first",
+				coord.ErrInvalidRequest, narrowest.Tenants, coord.MaxIndexesPerKey)
+		}
+	}
+	return nil
+}
+
+// overlapTooMuch reports whether some key has more than coord.MaxIndexesPerKey of the prefixes.
+// It tries the first part of each prefix as the key's first part.
+func overlapTooMuch(prefixes []string) bool {
+	if len(prefixes) <= coord.MaxIndexesPerKey {
+		return false
+	}
+	firstPart := func(prefix string) string { return strings.SplitAfterN(prefix, "/", 2)[0] }
+	tried := map[string]bool{}
+	for _, prefix := range prefixes {
+		part := firstPart(prefix)
+		if part == "" || tried[part] {
+			continue
+		}
+		tried[part] = true
+
+		var rests []string
+		for _, other := range prefixes {
+			if own := firstPart(other); own == "*/" || strings.HasPrefix(part, own) {
+				rests = append(rests, other[len(own):])
+			}
+		}
+		if overlapTooMuch(rests) {
+			return true
+		}
+	}
+	return len(tried) == 0 // All prefixes have been matched to their ends.
+}
