@@ -40,9 +40,21 @@ func (l *requestLog) observe(c *entry.Call) {
 	if l.log.Due(fault, c.Took) {
 		l.log.Log(logging.Request{
 			Tenant: c.Tenant, Key: c.Key, Operation: operation, Code: c.Code.String(),
-			Fault: fault, Took: c.Took, Err: c.Err, ID: c.RequestID,
+			Fault: fault, Took: c.Took, Err: c.Err, ID: c.RequestID, Details: detailsOf(c.Query),
 		})
 	}
+}
+
+// detailsOf returns what the log says of a query, which may be nil.
+func detailsOf(q *entry.QueryReport) []any {
+	if q == nil {
+		return nil
+	}
+	index := "none"
+	if q.Index != nil {
+		index = q.Index.String()
+	}
+	return []any{"index", index, "visited", q.Visited, "reads", q.Reads}
 }
 
 // isFault reports whether a code blames the service rather than the request.

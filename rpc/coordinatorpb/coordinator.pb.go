@@ -104,6 +104,7 @@ const (
 	PipelineOperation_KIND_INCREMENT   PipelineOperation_Kind = 4
 	PipelineOperation_KIND_LIST        PipelineOperation_Kind = 5
 	PipelineOperation_KIND_TRANSACT    PipelineOperation_Kind = 6
+	PipelineOperation_KIND_QUERY       PipelineOperation_Kind = 7
 )
 
 // Enum value maps for PipelineOperation_Kind.
@@ -116,6 +117,7 @@ var (
 		4: "KIND_INCREMENT",
 		5: "KIND_LIST",
 		6: "KIND_TRANSACT",
+		7: "KIND_QUERY",
 	}
 	PipelineOperation_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -125,6 +127,7 @@ var (
 		"KIND_INCREMENT":   4,
 		"KIND_LIST":        5,
 		"KIND_TRANSACT":    6,
+		"KIND_QUERY":       7,
 	}
 )
 
@@ -207,7 +210,7 @@ func (x UndoChangesResponse_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UndoChangesResponse_Outcome.Descriptor instead.
 func (UndoChangesResponse_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{144, 0}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{155, 0}
 }
 
 type VectorClockEntry struct {
@@ -2850,7 +2853,8 @@ type PipelineOperation struct {
 	// besides: an encoded TransactRequest with nothing but compare, then and otherwise. It has at most 16 KiB, and 128
 	// comparisons and steps. Transactions may use a quarter of a stream's capacity, and those of one tenant an eighth:
 	// at least 128 at once. Further ones fail with OVERLOADED. A transaction goes on if its stream breaks.
-	Transaction   []byte `protobuf:"bytes,24,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	Transaction   []byte            `protobuf:"bytes,24,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	Query         *QueryKeysRequest `protobuf:"bytes,25,opt,name=query,proto3" json:"query,omitempty"` // Of a query, to which all that is said of list applies.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3053,6 +3057,13 @@ func (x *PipelineOperation) GetTransaction() []byte {
 	return nil
 }
 
+func (x *PipelineOperation) GetQuery() *QueryKeysRequest {
+	if x != nil {
+		return x.Query
+	}
+	return nil
+}
+
 // PipelineResponse contains the responses that are sent together.
 type PipelineResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -3143,7 +3154,8 @@ type PipelineAnswer struct {
 	Transaction []byte `protobuf:"bytes,16,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// The tenant's rule, from which a client computes tokens: key, tag or tenant. It is empty if the response has no
 	// group, and may be empty after an error.
-	PartitionBy   string `protobuf:"bytes,17,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
+	PartitionBy   string             `protobuf:"bytes,17,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`
+	Matches       *QueryKeysResponse `protobuf:"bytes,18,opt,name=matches,proto3" json:"matches,omitempty"` // of a query, unless value_omitted says to use QueryKeys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3295,6 +3307,13 @@ func (x *PipelineAnswer) GetPartitionBy() string {
 		return x.PartitionBy
 	}
 	return ""
+}
+
+func (x *PipelineAnswer) GetMatches() *QueryKeysResponse {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
 }
 
 type BatchWriteRequest struct {
@@ -4047,6 +4066,718 @@ func (x *ListKeysResponse) GetPartitionBy() string {
 	return ""
 }
 
+type QueryKeysRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	TenantId string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Prefix   string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"` // exactly that of an index, with a part of a key in the place of each *
+	// A JSON object that maps each field to a value, or to an object with =, !=, <, <=, >, >=, in or starts_with:
+	// {"status": "open", "cents": {">=": 5000}}. Empty: no conditions.
+	Where         string   `protobuf:"bytes,3,opt,name=where,proto3" json:"where,omitempty"`
+	OrderBy       []string `protobuf:"bytes,4,rep,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"` // the last fields of an index; empty: the order is not defined
+	Reverse       bool     `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	Limit         int32    `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`                         // the most keys of this page, which has at most 1000; 0: 100. With count, both are 10000
+	PageToken     string   `protobuf:"bytes,7,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"` // next_page_token of the previous page; empty: from the start
+	IncludeValues bool     `protobuf:"varint,8,opt,name=include_values,json=includeValues,proto3" json:"include_values,omitempty"`
+	Count         bool     `protobuf:"varint,9,opt,name=count,proto3" json:"count,omitempty"` // The response has only the number of keys. Add up those of all pages.
+	Scan          bool     `protobuf:"varint,10,opt,name=scan,proto3" json:"scan,omitempty"`  // Read all keys of the prefix, instead of an index. It allows no order_by.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryKeysRequest) Reset() {
+	*x = QueryKeysRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryKeysRequest) ProtoMessage() {}
+
+func (x *QueryKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryKeysRequest.ProtoReflect.Descriptor instead.
+func (*QueryKeysRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *QueryKeysRequest) GetTenantId() string {
+	if x != nil {
+		return x.TenantId
+	}
+	return ""
+}
+
+func (x *QueryKeysRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *QueryKeysRequest) GetWhere() string {
+	if x != nil {
+		return x.Where
+	}
+	return ""
+}
+
+func (x *QueryKeysRequest) GetOrderBy() []string {
+	if x != nil {
+		return x.OrderBy
+	}
+	return nil
+}
+
+func (x *QueryKeysRequest) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *QueryKeysRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *QueryKeysRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *QueryKeysRequest) GetIncludeValues() bool {
+	if x != nil {
+		return x.IncludeValues
+	}
+	return false
+}
+
+func (x *QueryKeysRequest) GetCount() bool {
+	if x != nil {
+		return x.Count
+	}
+	return false
+}
+
+func (x *QueryKeysRequest) GetScan() bool {
+	if x != nil {
+		return x.Scan
+	}
+	return false
+}
+
+type QueryKeysResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []string               `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`                                          // a page before the last one may be short or empty
+	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"` // empty on the last page; it contains indexed values
+	Values        []*ScannedValue        `protobuf:"bytes,3,rep,name=values,proto3" json:"values,omitempty"`                                      // With include_values, each key has one entry.
+	Metadata      []*KeyMetadata         `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty"`                                  // Each key has one entry.
+	Count         int64                  `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`                                       // of this page's keys
+	Index         string                 `protobuf:"bytes,6,opt,name=index,proto3" json:"index,omitempty"`                                        // its prefix and fields; empty after a scan
+	Visited       int64                  `protobuf:"varint,7,opt,name=visited,proto3" json:"visited,omitempty"`                                   // how many entries or names this page has looked at
+	Group         string                 `protobuf:"bytes,8,opt,name=group,proto3" json:"group,omitempty"`                                        // as in PipelineResponse
+	PartitionBy   string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`         // as in PipelineAnswer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueryKeysResponse) Reset() {
+	*x = QueryKeysResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueryKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueryKeysResponse) ProtoMessage() {}
+
+func (x *QueryKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueryKeysResponse.ProtoReflect.Descriptor instead.
+func (*QueryKeysResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *QueryKeysResponse) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *QueryKeysResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *QueryKeysResponse) GetValues() []*ScannedValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *QueryKeysResponse) GetMetadata() []*KeyMetadata {
+	if x != nil {
+		return x.Metadata
+	}
+	return nil
+}
+
+func (x *QueryKeysResponse) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *QueryKeysResponse) GetIndex() string {
+	if x != nil {
+		return x.Index
+	}
+	return ""
+}
+
+func (x *QueryKeysResponse) GetVisited() int64 {
+	if x != nil {
+		return x.Visited
+	}
+	return 0
+}
+
+func (x *QueryKeysResponse) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *QueryKeysResponse) GetPartitionBy() string {
+	if x != nil {
+		return x.PartitionBy
+	}
+	return ""
+}
+
+// IndexDefinition identifies an index.
+type IndexDefinition struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenants       string                 `protobuf:"bytes,1,opt,name=tenants,proto3" json:"tenants,omitempty"` // a tenant's id, a pattern such as shop-*, or *; future tenants are included
+	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`   // such as order/; in user/*/order/, the * stands for one part of a key
+	Fields        []string               `protobuf:"bytes,3,rep,name=fields,proto3" json:"fields,omitempty"`   // 1 to 4, such as status, address.city, or tags[] for the elements of an array
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexDefinition) Reset() {
+	*x = IndexDefinition{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexDefinition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexDefinition) ProtoMessage() {}
+
+func (x *IndexDefinition) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexDefinition.ProtoReflect.Descriptor instead.
+func (*IndexDefinition) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *IndexDefinition) GetTenants() string {
+	if x != nil {
+		return x.Tenants
+	}
+	return ""
+}
+
+func (x *IndexDefinition) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *IndexDefinition) GetFields() []string {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
+}
+
+// Index is an IndexDefinition with its state.
+type Index struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenants       string                 `protobuf:"bytes,1,opt,name=tenants,proto3" json:"tenants,omitempty"`
+	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Fields        []string               `protobuf:"bytes,3,rep,name=fields,proto3" json:"fields,omitempty"`
+	Usable        bool                   `protobuf:"varint,4,opt,name=usable,proto3" json:"usable,omitempty"` // Enough storage nodes have built it, for all its tenants.
+	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`   // of the entries on all nodes together
+	Nodes         []*IndexOnNode         `protobuf:"bytes,6,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Index) Reset() {
+	*x = Index{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Index) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Index) ProtoMessage() {}
+
+func (x *Index) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Index.ProtoReflect.Descriptor instead.
+func (*Index) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *Index) GetTenants() string {
+	if x != nil {
+		return x.Tenants
+	}
+	return ""
+}
+
+func (x *Index) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *Index) GetFields() []string {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
+}
+
+func (x *Index) GetUsable() bool {
+	if x != nil {
+		return x.Usable
+	}
+	return false
+}
+
+func (x *Index) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Index) GetNodes() []*IndexOnNode {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+type IndexOnNode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Complete      bool                   `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
+	Done          float64                `protobuf:"fixed64,3,opt,name=done,proto3" json:"done,omitempty"` // an estimate of the build's progress, from 0 to 1
+	Keys          int64                  `protobuf:"varint,4,opt,name=keys,proto3" json:"keys,omitempty"`
+	CrowdedKeys   int64                  `protobuf:"varint,5,opt,name=crowded_keys,json=crowdedKeys,proto3" json:"crowded_keys,omitempty"` // those with too long an array, which every query of their prefix reads
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"` // why the node does not respond, or its build is stuck
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IndexOnNode) Reset() {
+	*x = IndexOnNode{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexOnNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexOnNode) ProtoMessage() {}
+
+func (x *IndexOnNode) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexOnNode.ProtoReflect.Descriptor instead.
+func (*IndexOnNode) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *IndexOnNode) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *IndexOnNode) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *IndexOnNode) GetDone() float64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *IndexOnNode) GetKeys() int64 {
+	if x != nil {
+		return x.Keys
+	}
+	return 0
+}
+
+func (x *IndexOnNode) GetCrowdedKeys() int64 {
+	if x != nil {
+		return x.CrowdedKeys
+	}
+	return 0
+}
+
+func (x *IndexOnNode) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *IndexOnNode) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type CreateIndexRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         *IndexDefinition       `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateIndexRequest) Reset() {
+	*x = CreateIndexRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateIndexRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateIndexRequest) ProtoMessage() {}
+
+func (x *CreateIndexRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateIndexRequest.ProtoReflect.Descriptor instead.
+func (*CreateIndexRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *CreateIndexRequest) GetIndex() *IndexDefinition {
+	if x != nil {
+		return x.Index
+	}
+	return nil
+}
+
+type CreateIndexResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         *Index                 `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateIndexResponse) Reset() {
+	*x = CreateIndexResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateIndexResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateIndexResponse) ProtoMessage() {}
+
+func (x *CreateIndexResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateIndexResponse.ProtoReflect.Descriptor instead.
+func (*CreateIndexResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *CreateIndexResponse) GetIndex() *Index {
+	if x != nil {
+		return x.Index
+	}
+	return nil
+}
+
+type ListIndexesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIndexesRequest) Reset() {
+	*x = ListIndexesRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIndexesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIndexesRequest) ProtoMessage() {}
+
+func (x *ListIndexesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIndexesRequest.ProtoReflect.Descriptor instead.
+func (*ListIndexesRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
+}
+
+type ListIndexesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Indexes       []*Index               `protobuf:"bytes,1,rep,name=indexes,proto3" json:"indexes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListIndexesResponse) Reset() {
+	*x = ListIndexesResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListIndexesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListIndexesResponse) ProtoMessage() {}
+
+func (x *ListIndexesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListIndexesResponse.ProtoReflect.Descriptor instead.
+func (*ListIndexesResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *ListIndexesResponse) GetIndexes() []*Index {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+type DeleteIndexRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         *IndexDefinition       `protobuf:"bytes,1,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteIndexRequest) Reset() {
+	*x = DeleteIndexRequest{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteIndexRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteIndexRequest) ProtoMessage() {}
+
+func (x *DeleteIndexRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteIndexRequest.ProtoReflect.Descriptor instead.
+func (*DeleteIndexRequest) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *DeleteIndexRequest) GetIndex() *IndexDefinition {
+	if x != nil {
+		return x.Index
+	}
+	return nil
+}
+
+type DeleteIndexResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteIndexResponse) Reset() {
+	*x = DeleteIndexResponse{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteIndexResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteIndexResponse) ProtoMessage() {}
+
+func (x *DeleteIndexResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteIndexResponse.ProtoReflect.Descriptor instead.
+func (*DeleteIndexResponse) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
+}
+
 type ScanKeysRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	TenantId    string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
@@ -4072,7 +4803,7 @@ type ScanKeysRequest struct {
 
 func (x *ScanKeysRequest) Reset() {
 	*x = ScanKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4815,7 @@ func (x *ScanKeysRequest) String() string {
 func (*ScanKeysRequest) ProtoMessage() {}
 
 func (x *ScanKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[43]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4828,7 @@ func (x *ScanKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanKeysRequest.ProtoReflect.Descriptor instead.
 func (*ScanKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{43}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ScanKeysRequest) GetTenantId() string {
@@ -4196,7 +4927,7 @@ type ScannedValue struct {
 
 func (x *ScannedValue) Reset() {
 	*x = ScannedValue{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4208,7 +4939,7 @@ func (x *ScannedValue) String() string {
 func (*ScannedValue) ProtoMessage() {}
 
 func (x *ScannedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[44]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4221,7 +4952,7 @@ func (x *ScannedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScannedValue.ProtoReflect.Descriptor instead.
 func (*ScannedValue) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{44}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ScannedValue) GetIndex() uint32 {
@@ -4271,7 +5002,7 @@ type ScanKeysResponse struct {
 
 func (x *ScanKeysResponse) Reset() {
 	*x = ScanKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4283,7 +5014,7 @@ func (x *ScanKeysResponse) String() string {
 func (*ScanKeysResponse) ProtoMessage() {}
 
 func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[45]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4296,7 +5027,7 @@ func (x *ScanKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanKeysResponse.ProtoReflect.Descriptor instead.
 func (*ScanKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{45}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ScanKeysResponse) GetKeys() []string {
@@ -4368,7 +5099,7 @@ type WatchKeysRequest struct {
 
 func (x *WatchKeysRequest) Reset() {
 	*x = WatchKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4380,7 +5111,7 @@ func (x *WatchKeysRequest) String() string {
 func (*WatchKeysRequest) ProtoMessage() {}
 
 func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[46]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4393,7 +5124,7 @@ func (x *WatchKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysRequest.ProtoReflect.Descriptor instead.
 func (*WatchKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{46}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *WatchKeysRequest) GetTenantId() string {
@@ -4446,7 +5177,7 @@ type WatchKeysResponse struct {
 
 func (x *WatchKeysResponse) Reset() {
 	*x = WatchKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4458,7 +5189,7 @@ func (x *WatchKeysResponse) String() string {
 func (*WatchKeysResponse) ProtoMessage() {}
 
 func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[47]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4471,7 +5202,7 @@ func (x *WatchKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchKeysResponse.ProtoReflect.Descriptor instead.
 func (*WatchKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{47}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *WatchKeysResponse) GetChanges() []*KeyChange {
@@ -4513,7 +5244,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4525,7 +5256,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[48]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4538,7 +5269,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{48}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -4619,7 +5350,7 @@ type CreateTenantRequest struct {
 
 func (x *CreateTenantRequest) Reset() {
 	*x = CreateTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4631,7 +5362,7 @@ func (x *CreateTenantRequest) String() string {
 func (*CreateTenantRequest) ProtoMessage() {}
 
 func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[49]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4644,7 +5375,7 @@ func (x *CreateTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantRequest.ProtoReflect.Descriptor instead.
 func (*CreateTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{49}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CreateTenantRequest) GetTenantId() string {
@@ -4690,7 +5421,7 @@ type CreateTenantResponse struct {
 
 func (x *CreateTenantResponse) Reset() {
 	*x = CreateTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +5433,7 @@ func (x *CreateTenantResponse) String() string {
 func (*CreateTenantResponse) ProtoMessage() {}
 
 func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[50]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4715,7 +5446,7 @@ func (x *CreateTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTenantResponse.ProtoReflect.Descriptor instead.
 func (*CreateTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{50}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateTenantResponse) GetSuccess() bool {
@@ -4777,7 +5508,7 @@ type UpdateReplicationFactorRequest struct {
 
 func (x *UpdateReplicationFactorRequest) Reset() {
 	*x = UpdateReplicationFactorRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4789,7 +5520,7 @@ func (x *UpdateReplicationFactorRequest) String() string {
 func (*UpdateReplicationFactorRequest) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[51]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4802,7 +5533,7 @@ func (x *UpdateReplicationFactorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{51}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UpdateReplicationFactorRequest) GetTenantId() string {
@@ -4834,7 +5565,7 @@ type UpdateReplicationFactorResponse struct {
 
 func (x *UpdateReplicationFactorResponse) Reset() {
 	*x = UpdateReplicationFactorResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5577,7 @@ func (x *UpdateReplicationFactorResponse) String() string {
 func (*UpdateReplicationFactorResponse) ProtoMessage() {}
 
 func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[52]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +5590,7 @@ func (x *UpdateReplicationFactorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateReplicationFactorResponse.ProtoReflect.Descriptor instead.
 func (*UpdateReplicationFactorResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{52}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UpdateReplicationFactorResponse) GetSuccess() bool {
@@ -4920,7 +5651,7 @@ type GetTenantRequest struct {
 
 func (x *GetTenantRequest) Reset() {
 	*x = GetTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4932,7 +5663,7 @@ func (x *GetTenantRequest) String() string {
 func (*GetTenantRequest) ProtoMessage() {}
 
 func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[53]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4945,7 +5676,7 @@ func (x *GetTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{53}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetTenantRequest) GetTenantId() string {
@@ -4975,7 +5706,7 @@ type GetTenantResponse struct {
 
 func (x *GetTenantResponse) Reset() {
 	*x = GetTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4987,7 +5718,7 @@ func (x *GetTenantResponse) String() string {
 func (*GetTenantResponse) ProtoMessage() {}
 
 func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[54]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5000,7 +5731,7 @@ func (x *GetTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{54}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GetTenantResponse) GetSuccess() bool {
@@ -5097,7 +5828,7 @@ type ListHotKeysRequest struct {
 
 func (x *ListHotKeysRequest) Reset() {
 	*x = ListHotKeysRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5840,7 @@ func (x *ListHotKeysRequest) String() string {
 func (*ListHotKeysRequest) ProtoMessage() {}
 
 func (x *ListHotKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[55]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5853,7 @@ func (x *ListHotKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHotKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListHotKeysRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{55}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListHotKeysRequest) GetTenantId() string {
@@ -5149,7 +5880,7 @@ type ListHotKeysResponse struct {
 
 func (x *ListHotKeysResponse) Reset() {
 	*x = ListHotKeysResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5161,7 +5892,7 @@ func (x *ListHotKeysResponse) String() string {
 func (*ListHotKeysResponse) ProtoMessage() {}
 
 func (x *ListHotKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[56]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5174,7 +5905,7 @@ func (x *ListHotKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHotKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListHotKeysResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{56}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListHotKeysResponse) GetKeys() []*HotKey {
@@ -5203,7 +5934,7 @@ type HotKey struct {
 
 func (x *HotKey) Reset() {
 	*x = HotKey{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5215,7 +5946,7 @@ func (x *HotKey) String() string {
 func (*HotKey) ProtoMessage() {}
 
 func (x *HotKey) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[57]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5228,7 +5959,7 @@ func (x *HotKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotKey.ProtoReflect.Descriptor instead.
 func (*HotKey) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{57}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *HotKey) GetKey() string {
@@ -5271,7 +6002,7 @@ type ListTenantsRequest struct {
 
 func (x *ListTenantsRequest) Reset() {
 	*x = ListTenantsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5283,7 +6014,7 @@ func (x *ListTenantsRequest) String() string {
 func (*ListTenantsRequest) ProtoMessage() {}
 
 func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[58]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5296,7 +6027,7 @@ func (x *ListTenantsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsRequest.ProtoReflect.Descriptor instead.
 func (*ListTenantsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{58}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListTenantsRequest) GetPageSize() int32 {
@@ -5337,7 +6068,7 @@ type ListTenantsResponse struct {
 
 func (x *ListTenantsResponse) Reset() {
 	*x = ListTenantsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5349,7 +6080,7 @@ func (x *ListTenantsResponse) String() string {
 func (*ListTenantsResponse) ProtoMessage() {}
 
 func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[59]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5362,7 +6093,7 @@ func (x *ListTenantsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTenantsResponse.ProtoReflect.Descriptor instead.
 func (*ListTenantsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{59}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListTenantsResponse) GetTenants() []*GetTenantResponse {
@@ -5388,7 +6119,7 @@ type DeleteTenantRequest struct {
 
 func (x *DeleteTenantRequest) Reset() {
 	*x = DeleteTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5400,7 +6131,7 @@ func (x *DeleteTenantRequest) String() string {
 func (*DeleteTenantRequest) ProtoMessage() {}
 
 func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[60]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +6144,7 @@ func (x *DeleteTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantRequest.ProtoReflect.Descriptor instead.
 func (*DeleteTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{60}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteTenantRequest) GetTenantId() string {
@@ -5434,7 +6165,7 @@ type DeleteTenantResponse struct {
 
 func (x *DeleteTenantResponse) Reset() {
 	*x = DeleteTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5446,7 +6177,7 @@ func (x *DeleteTenantResponse) String() string {
 func (*DeleteTenantResponse) ProtoMessage() {}
 
 func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[61]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5459,7 +6190,7 @@ func (x *DeleteTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteTenantResponse.ProtoReflect.Descriptor instead.
 func (*DeleteTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{61}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteTenantResponse) GetSuccess() bool {
@@ -5494,7 +6225,7 @@ type RevokeTokensRequest struct {
 
 func (x *RevokeTokensRequest) Reset() {
 	*x = RevokeTokensRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5506,7 +6237,7 @@ func (x *RevokeTokensRequest) String() string {
 func (*RevokeTokensRequest) ProtoMessage() {}
 
 func (x *RevokeTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[62]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5519,7 +6250,7 @@ func (x *RevokeTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokensRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokensRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{62}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RevokeTokensRequest) GetSubject() string {
@@ -5546,7 +6277,7 @@ type RevokeTokensResponse struct {
 
 func (x *RevokeTokensResponse) Reset() {
 	*x = RevokeTokensResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5558,7 +6289,7 @@ func (x *RevokeTokensResponse) String() string {
 func (*RevokeTokensResponse) ProtoMessage() {}
 
 func (x *RevokeTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[63]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5571,7 +6302,7 @@ func (x *RevokeTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokensResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokensResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{63}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RevokeTokensResponse) GetIssuedBefore() int64 {
@@ -5596,7 +6327,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5608,7 +6339,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[64]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5621,7 +6352,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{64}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
 }
 
 type ListRevocationsResponse struct {
@@ -5633,7 +6364,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5645,7 +6376,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[65]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5658,7 +6389,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{65}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -5681,7 +6412,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5693,7 +6424,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[66]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5706,7 +6437,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{66}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Revocation) GetSubject() string {
@@ -5750,7 +6481,7 @@ type TenantLimits struct {
 
 func (x *TenantLimits) Reset() {
 	*x = TenantLimits{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5762,7 +6493,7 @@ func (x *TenantLimits) String() string {
 func (*TenantLimits) ProtoMessage() {}
 
 func (x *TenantLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[67]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5775,7 +6506,7 @@ func (x *TenantLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantLimits.ProtoReflect.Descriptor instead.
 func (*TenantLimits) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{67}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *TenantLimits) GetOperationsPerSecond() int64 {
@@ -5815,7 +6546,7 @@ type GetTenantLimitsRequest struct {
 
 func (x *GetTenantLimitsRequest) Reset() {
 	*x = GetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5827,7 +6558,7 @@ func (x *GetTenantLimitsRequest) String() string {
 func (*GetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[68]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5840,7 +6571,7 @@ func (x *GetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{68}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetTenantLimitsRequest) GetTenantId() string {
@@ -5870,7 +6601,7 @@ type GetTenantLimitsResponse struct {
 
 func (x *GetTenantLimitsResponse) Reset() {
 	*x = GetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5882,7 +6613,7 @@ func (x *GetTenantLimitsResponse) String() string {
 func (*GetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[69]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5895,7 +6626,7 @@ func (x *GetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*GetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{69}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetTenantLimitsResponse) GetSuccess() bool {
@@ -5969,7 +6700,7 @@ type SetTenantLimitsRequest struct {
 
 func (x *SetTenantLimitsRequest) Reset() {
 	*x = SetTenantLimitsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5981,7 +6712,7 @@ func (x *SetTenantLimitsRequest) String() string {
 func (*SetTenantLimitsRequest) ProtoMessage() {}
 
 func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[70]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5994,7 +6725,7 @@ func (x *SetTenantLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{70}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SetTenantLimitsRequest) GetTenantId() string {
@@ -6044,7 +6775,7 @@ type SetTenantLimitsResponse struct {
 
 func (x *SetTenantLimitsResponse) Reset() {
 	*x = SetTenantLimitsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6056,7 +6787,7 @@ func (x *SetTenantLimitsResponse) String() string {
 func (*SetTenantLimitsResponse) ProtoMessage() {}
 
 func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[71]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6069,7 +6800,7 @@ func (x *SetTenantLimitsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantLimitsResponse.ProtoReflect.Descriptor instead.
 func (*SetTenantLimitsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{71}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SetTenantLimitsResponse) GetSuccess() bool {
@@ -6112,7 +6843,7 @@ type SetTenantRequest struct {
 
 func (x *SetTenantRequest) Reset() {
 	*x = SetTenantRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6124,7 +6855,7 @@ func (x *SetTenantRequest) String() string {
 func (*SetTenantRequest) ProtoMessage() {}
 
 func (x *SetTenantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[72]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6137,7 +6868,7 @@ func (x *SetTenantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantRequest.ProtoReflect.Descriptor instead.
 func (*SetTenantRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{72}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *SetTenantRequest) GetTenantId() string {
@@ -6172,7 +6903,7 @@ type SetTenantResponse struct {
 
 func (x *SetTenantResponse) Reset() {
 	*x = SetTenantResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6184,7 +6915,7 @@ func (x *SetTenantResponse) String() string {
 func (*SetTenantResponse) ProtoMessage() {}
 
 func (x *SetTenantResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[73]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6197,7 +6928,7 @@ func (x *SetTenantResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTenantResponse.ProtoReflect.Descriptor instead.
 func (*SetTenantResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{73}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SetTenantResponse) GetTenantId() string {
@@ -6239,7 +6970,7 @@ type AddStorageNodeRequest struct {
 
 func (x *AddStorageNodeRequest) Reset() {
 	*x = AddStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6251,7 +6982,7 @@ func (x *AddStorageNodeRequest) String() string {
 func (*AddStorageNodeRequest) ProtoMessage() {}
 
 func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[74]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6264,7 +6995,7 @@ func (x *AddStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{74}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AddStorageNodeRequest) GetNodeId() string {
@@ -6323,7 +7054,7 @@ type AddStorageNodeResponse struct {
 
 func (x *AddStorageNodeResponse) Reset() {
 	*x = AddStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6335,7 +7066,7 @@ func (x *AddStorageNodeResponse) String() string {
 func (*AddStorageNodeResponse) ProtoMessage() {}
 
 func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[75]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6348,7 +7079,7 @@ func (x *AddStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{75}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AddStorageNodeResponse) GetSuccess() bool {
@@ -6404,7 +7135,7 @@ type RemoveStorageNodeRequest struct {
 
 func (x *RemoveStorageNodeRequest) Reset() {
 	*x = RemoveStorageNodeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6416,7 +7147,7 @@ func (x *RemoveStorageNodeRequest) String() string {
 func (*RemoveStorageNodeRequest) ProtoMessage() {}
 
 func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[76]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6429,7 +7160,7 @@ func (x *RemoveStorageNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{76}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RemoveStorageNodeRequest) GetNodeId() string {
@@ -6467,7 +7198,7 @@ type RemoveStorageNodeResponse struct {
 
 func (x *RemoveStorageNodeResponse) Reset() {
 	*x = RemoveStorageNodeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6479,7 +7210,7 @@ func (x *RemoveStorageNodeResponse) String() string {
 func (*RemoveStorageNodeResponse) ProtoMessage() {}
 
 func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[77]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6492,7 +7223,7 @@ func (x *RemoveStorageNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveStorageNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveStorageNodeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{77}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RemoveStorageNodeResponse) GetSuccess() bool {
@@ -6546,7 +7277,7 @@ type GetMigrationStatusRequest struct {
 
 func (x *GetMigrationStatusRequest) Reset() {
 	*x = GetMigrationStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6558,7 +7289,7 @@ func (x *GetMigrationStatusRequest) String() string {
 func (*GetMigrationStatusRequest) ProtoMessage() {}
 
 func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[78]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6571,7 +7302,7 @@ func (x *GetMigrationStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{78}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GetMigrationStatusRequest) GetMigrationId() string {
@@ -6602,7 +7333,7 @@ type GetMigrationStatusResponse struct {
 
 func (x *GetMigrationStatusResponse) Reset() {
 	*x = GetMigrationStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +7345,7 @@ func (x *GetMigrationStatusResponse) String() string {
 func (*GetMigrationStatusResponse) ProtoMessage() {}
 
 func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[79]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +7358,7 @@ func (x *GetMigrationStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMigrationStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMigrationStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{79}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GetMigrationStatusResponse) GetSuccess() bool {
@@ -6732,7 +7463,7 @@ type MigrationProgress struct {
 
 func (x *MigrationProgress) Reset() {
 	*x = MigrationProgress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6744,7 +7475,7 @@ func (x *MigrationProgress) String() string {
 func (*MigrationProgress) ProtoMessage() {}
 
 func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[80]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6757,7 +7488,7 @@ func (x *MigrationProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MigrationProgress.ProtoReflect.Descriptor instead.
 func (*MigrationProgress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{80}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *MigrationProgress) GetKeysMigrated() int64 {
@@ -6789,7 +7520,7 @@ type ListMigrationsRequest struct {
 
 func (x *ListMigrationsRequest) Reset() {
 	*x = ListMigrationsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6801,7 +7532,7 @@ func (x *ListMigrationsRequest) String() string {
 func (*ListMigrationsRequest) ProtoMessage() {}
 
 func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[81]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6814,7 +7545,7 @@ func (x *ListMigrationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsRequest.ProtoReflect.Descriptor instead.
 func (*ListMigrationsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{81}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
 }
 
 type ListMigrationsResponse struct {
@@ -6826,7 +7557,7 @@ type ListMigrationsResponse struct {
 
 func (x *ListMigrationsResponse) Reset() {
 	*x = ListMigrationsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6838,7 +7569,7 @@ func (x *ListMigrationsResponse) String() string {
 func (*ListMigrationsResponse) ProtoMessage() {}
 
 func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[82]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6851,7 +7582,7 @@ func (x *ListMigrationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMigrationsResponse.ProtoReflect.Descriptor instead.
 func (*ListMigrationsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{82}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListMigrationsResponse) GetMigrations() []*GetMigrationStatusResponse {
@@ -6870,7 +7601,7 @@ type CancelMigrationRequest struct {
 
 func (x *CancelMigrationRequest) Reset() {
 	*x = CancelMigrationRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6882,7 +7613,7 @@ func (x *CancelMigrationRequest) String() string {
 func (*CancelMigrationRequest) ProtoMessage() {}
 
 func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[83]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6895,7 +7626,7 @@ func (x *CancelMigrationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationRequest.ProtoReflect.Descriptor instead.
 func (*CancelMigrationRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{83}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CancelMigrationRequest) GetMigrationId() string {
@@ -6915,7 +7646,7 @@ type CancelMigrationResponse struct {
 
 func (x *CancelMigrationResponse) Reset() {
 	*x = CancelMigrationResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6927,7 +7658,7 @@ func (x *CancelMigrationResponse) String() string {
 func (*CancelMigrationResponse) ProtoMessage() {}
 
 func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[84]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6940,7 +7671,7 @@ func (x *CancelMigrationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMigrationResponse.ProtoReflect.Descriptor instead.
 func (*CancelMigrationResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{84}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CancelMigrationResponse) GetSuccess() bool {
@@ -6965,7 +7696,7 @@ type ListStorageNodesRequest struct {
 
 func (x *ListStorageNodesRequest) Reset() {
 	*x = ListStorageNodesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6977,7 +7708,7 @@ func (x *ListStorageNodesRequest) String() string {
 func (*ListStorageNodesRequest) ProtoMessage() {}
 
 func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[85]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6990,7 +7721,7 @@ func (x *ListStorageNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{85}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
 }
 
 type ListStorageNodesResponse struct {
@@ -7004,7 +7735,7 @@ type ListStorageNodesResponse struct {
 
 func (x *ListStorageNodesResponse) Reset() {
 	*x = ListStorageNodesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7747,7 @@ func (x *ListStorageNodesResponse) String() string {
 func (*ListStorageNodesResponse) ProtoMessage() {}
 
 func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[86]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,7 +7760,7 @@ func (x *ListStorageNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStorageNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListStorageNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{86}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListStorageNodesResponse) GetSuccess() bool {
@@ -7063,7 +7794,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7075,7 +7806,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[87]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7088,7 +7819,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{87}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NodeAddress) GetHost() string {
@@ -7115,7 +7846,7 @@ type RecoverMetadataRequest struct {
 
 func (x *RecoverMetadataRequest) Reset() {
 	*x = RecoverMetadataRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7127,7 +7858,7 @@ func (x *RecoverMetadataRequest) String() string {
 func (*RecoverMetadataRequest) ProtoMessage() {}
 
 func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[88]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7140,7 +7871,7 @@ func (x *RecoverMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataRequest.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{88}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RecoverMetadataRequest) GetNodes() []*NodeAddress {
@@ -7172,7 +7903,7 @@ type RecoverMetadataResponse struct {
 
 func (x *RecoverMetadataResponse) Reset() {
 	*x = RecoverMetadataResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7184,7 +7915,7 @@ func (x *RecoverMetadataResponse) String() string {
 func (*RecoverMetadataResponse) ProtoMessage() {}
 
 func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[89]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7197,7 +7928,7 @@ func (x *RecoverMetadataResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverMetadataResponse.ProtoReflect.Descriptor instead.
 func (*RecoverMetadataResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{89}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RecoverMetadataResponse) GetCluster() string {
@@ -7258,7 +7989,7 @@ type AcceptOlderDisksRequest struct {
 
 func (x *AcceptOlderDisksRequest) Reset() {
 	*x = AcceptOlderDisksRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7270,7 +8001,7 @@ func (x *AcceptOlderDisksRequest) String() string {
 func (*AcceptOlderDisksRequest) ProtoMessage() {}
 
 func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[90]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7283,7 +8014,7 @@ func (x *AcceptOlderDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksRequest.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{90}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AcceptOlderDisksRequest) GetNodeIds() []string {
@@ -7302,7 +8033,7 @@ type AcceptOlderDisksResponse struct {
 
 func (x *AcceptOlderDisksResponse) Reset() {
 	*x = AcceptOlderDisksResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7314,7 +8045,7 @@ func (x *AcceptOlderDisksResponse) String() string {
 func (*AcceptOlderDisksResponse) ProtoMessage() {}
 
 func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[91]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7327,7 +8058,7 @@ func (x *AcceptOlderDisksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptOlderDisksResponse.ProtoReflect.Descriptor instead.
 func (*AcceptOlderDisksResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{91}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AcceptOlderDisksResponse) GetAcceptedNodeIds() []string {
@@ -7355,7 +8086,7 @@ type StorageNodeInfo struct {
 
 func (x *StorageNodeInfo) Reset() {
 	*x = StorageNodeInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7367,7 +8098,7 @@ func (x *StorageNodeInfo) String() string {
 func (*StorageNodeInfo) ProtoMessage() {}
 
 func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[92]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7380,7 +8111,7 @@ func (x *StorageNodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageNodeInfo.ProtoReflect.Descriptor instead.
 func (*StorageNodeInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{92}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *StorageNodeInfo) GetNodeId() string {
@@ -7465,7 +8196,7 @@ type PlanNodeChangeRequest struct {
 
 func (x *PlanNodeChangeRequest) Reset() {
 	*x = PlanNodeChangeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7477,7 +8208,7 @@ func (x *PlanNodeChangeRequest) String() string {
 func (*PlanNodeChangeRequest) ProtoMessage() {}
 
 func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[93]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7490,7 +8221,7 @@ func (x *PlanNodeChangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeRequest.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{93}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *PlanNodeChangeRequest) GetAdd() *AddStorageNodeRequest {
@@ -7522,7 +8253,7 @@ type ApplyZonesRequest struct {
 
 func (x *ApplyZonesRequest) Reset() {
 	*x = ApplyZonesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7534,7 +8265,7 @@ func (x *ApplyZonesRequest) String() string {
 func (*ApplyZonesRequest) ProtoMessage() {}
 
 func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[94]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7547,7 +8278,7 @@ func (x *ApplyZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesRequest.ProtoReflect.Descriptor instead.
 func (*ApplyZonesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{94}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
 }
 
 type ApplyZonesResponse struct {
@@ -7559,7 +8290,7 @@ type ApplyZonesResponse struct {
 
 func (x *ApplyZonesResponse) Reset() {
 	*x = ApplyZonesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7571,7 +8302,7 @@ func (x *ApplyZonesResponse) String() string {
 func (*ApplyZonesResponse) ProtoMessage() {}
 
 func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[95]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7584,7 +8315,7 @@ func (x *ApplyZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyZonesResponse.ProtoReflect.Descriptor instead.
 func (*ApplyZonesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{95}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ApplyZonesResponse) GetMigrationId() string {
@@ -7611,7 +8342,7 @@ type PlanNodeChangeResponse struct {
 
 func (x *PlanNodeChangeResponse) Reset() {
 	*x = PlanNodeChangeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7623,7 +8354,7 @@ func (x *PlanNodeChangeResponse) String() string {
 func (*PlanNodeChangeResponse) ProtoMessage() {}
 
 func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[96]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7636,7 +8367,7 @@ func (x *PlanNodeChangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanNodeChangeResponse.ProtoReflect.Descriptor instead.
 func (*PlanNodeChangeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{96}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *PlanNodeChangeResponse) GetRanges() int64 {
@@ -7706,7 +8437,7 @@ type PlannedZone struct {
 
 func (x *PlannedZone) Reset() {
 	*x = PlannedZone{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7718,7 +8449,7 @@ func (x *PlannedZone) String() string {
 func (*PlannedZone) ProtoMessage() {}
 
 func (x *PlannedZone) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[97]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7731,7 +8462,7 @@ func (x *PlannedZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedZone.ProtoReflect.Descriptor instead.
 func (*PlannedZone) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{97}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *PlannedZone) GetZone() string {
@@ -7768,7 +8499,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7780,7 +8511,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[98]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7793,7 +8524,7 @@ func (x *PlannedMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
 func (*PlannedMove) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{98}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *PlannedMove) GetFromNodeId() string {
@@ -7850,7 +8581,7 @@ type PlannedNode struct {
 
 func (x *PlannedNode) Reset() {
 	*x = PlannedNode{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7862,7 +8593,7 @@ func (x *PlannedNode) String() string {
 func (*PlannedNode) ProtoMessage() {}
 
 func (x *PlannedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[99]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7875,7 +8606,7 @@ func (x *PlannedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedNode.ProtoReflect.Descriptor instead.
 func (*PlannedNode) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{99}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *PlannedNode) GetNodeId() string {
@@ -7964,7 +8695,7 @@ type CompactNodesRequest struct {
 
 func (x *CompactNodesRequest) Reset() {
 	*x = CompactNodesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7976,7 +8707,7 @@ func (x *CompactNodesRequest) String() string {
 func (*CompactNodesRequest) ProtoMessage() {}
 
 func (x *CompactNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[100]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7989,7 +8720,7 @@ func (x *CompactNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactNodesRequest.ProtoReflect.Descriptor instead.
 func (*CompactNodesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{100}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *CompactNodesRequest) GetNodeIds() []string {
@@ -8013,7 +8744,7 @@ type CompactNodesResponse struct {
 
 func (x *CompactNodesResponse) Reset() {
 	*x = CompactNodesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8025,7 +8756,7 @@ func (x *CompactNodesResponse) String() string {
 func (*CompactNodesResponse) ProtoMessage() {}
 
 func (x *CompactNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[101]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8038,7 +8769,7 @@ func (x *CompactNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactNodesResponse.ProtoReflect.Descriptor instead.
 func (*CompactNodesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{101}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CompactNodesResponse) GetActivity() string {
@@ -8094,7 +8825,7 @@ type RepairReplicasRequest struct {
 
 func (x *RepairReplicasRequest) Reset() {
 	*x = RepairReplicasRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8106,7 +8837,7 @@ func (x *RepairReplicasRequest) String() string {
 func (*RepairReplicasRequest) ProtoMessage() {}
 
 func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[102]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8119,7 +8850,7 @@ func (x *RepairReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasRequest.ProtoReflect.Descriptor instead.
 func (*RepairReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{102}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RepairReplicasRequest) GetTenantId() string {
@@ -8158,7 +8889,7 @@ type RepairReplicasResponse struct {
 
 func (x *RepairReplicasResponse) Reset() {
 	*x = RepairReplicasResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8170,7 +8901,7 @@ func (x *RepairReplicasResponse) String() string {
 func (*RepairReplicasResponse) ProtoMessage() {}
 
 func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[103]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8183,7 +8914,7 @@ func (x *RepairReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReplicasResponse.ProtoReflect.Descriptor instead.
 func (*RepairReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{103}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RepairReplicasResponse) GetSpans() int64 {
@@ -8243,7 +8974,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8255,7 +8986,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[104]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8268,7 +8999,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{104}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
 }
 
 // Verdict says whether the requests of one coordinator work.
@@ -8282,7 +9013,7 @@ type Verdict struct {
 
 func (x *Verdict) Reset() {
 	*x = Verdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8294,7 +9025,7 @@ func (x *Verdict) String() string {
 func (*Verdict) ProtoMessage() {}
 
 func (x *Verdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[105]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8307,7 +9038,7 @@ func (x *Verdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
 func (*Verdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{105}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Verdict) GetState() string {
@@ -8336,7 +9067,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8348,7 +9079,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[106]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8361,7 +9092,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{106}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Finding) GetSeverity() int32 {
@@ -8425,7 +9156,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8437,7 +9168,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[107]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8450,7 +9181,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{107}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *GetStatusResponse) GetVerdict() *Verdict {
@@ -8592,7 +9323,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8604,7 +9335,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[108]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8617,7 +9348,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{108}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *StoreStatus) GetName() string {
@@ -8671,7 +9402,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8683,7 +9414,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[109]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8696,7 +9427,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{109}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *NodeStatus) GetNode() *StorageNodeInfo {
@@ -8791,7 +9522,7 @@ type ListCoordinatorsRequest struct {
 
 func (x *ListCoordinatorsRequest) Reset() {
 	*x = ListCoordinatorsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8803,7 +9534,7 @@ func (x *ListCoordinatorsRequest) String() string {
 func (*ListCoordinatorsRequest) ProtoMessage() {}
 
 func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[110]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8816,7 +9547,7 @@ func (x *ListCoordinatorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsRequest.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{110}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
 }
 
 type ListCoordinatorsResponse struct {
@@ -8828,7 +9559,7 @@ type ListCoordinatorsResponse struct {
 
 func (x *ListCoordinatorsResponse) Reset() {
 	*x = ListCoordinatorsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8840,7 +9571,7 @@ func (x *ListCoordinatorsResponse) String() string {
 func (*ListCoordinatorsResponse) ProtoMessage() {}
 
 func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[111]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8853,7 +9584,7 @@ func (x *ListCoordinatorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCoordinatorsResponse.ProtoReflect.Descriptor instead.
 func (*ListCoordinatorsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{111}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListCoordinatorsResponse) GetCoordinators() []*CoordinatorInfo {
@@ -8876,7 +9607,7 @@ type CoordinatorInfo struct {
 
 func (x *CoordinatorInfo) Reset() {
 	*x = CoordinatorInfo{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8888,7 +9619,7 @@ func (x *CoordinatorInfo) String() string {
 func (*CoordinatorInfo) ProtoMessage() {}
 
 func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[112]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8901,7 +9632,7 @@ func (x *CoordinatorInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoordinatorInfo.ProtoReflect.Descriptor instead.
 func (*CoordinatorInfo) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{112}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *CoordinatorInfo) GetNodeId() string {
@@ -8947,7 +9678,7 @@ type GetUpgradeStatusRequest struct {
 
 func (x *GetUpgradeStatusRequest) Reset() {
 	*x = GetUpgradeStatusRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8959,7 +9690,7 @@ func (x *GetUpgradeStatusRequest) String() string {
 func (*GetUpgradeStatusRequest) ProtoMessage() {}
 
 func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[113]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8972,7 +9703,7 @@ func (x *GetUpgradeStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{113}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
 }
 
 type GetUpgradeStatusResponse struct {
@@ -8988,7 +9719,7 @@ type GetUpgradeStatusResponse struct {
 
 func (x *GetUpgradeStatusResponse) Reset() {
 	*x = GetUpgradeStatusResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9000,7 +9731,7 @@ func (x *GetUpgradeStatusResponse) String() string {
 func (*GetUpgradeStatusResponse) ProtoMessage() {}
 
 func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[114]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9013,7 +9744,7 @@ func (x *GetUpgradeStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUpgradeStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetUpgradeStatusResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{114}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *GetUpgradeStatusResponse) GetClusterVersion() uint32 {
@@ -9052,7 +9783,7 @@ type ProcessBuild struct {
 
 func (x *ProcessBuild) Reset() {
 	*x = ProcessBuild{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9064,7 +9795,7 @@ func (x *ProcessBuild) String() string {
 func (*ProcessBuild) ProtoMessage() {}
 
 func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[115]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9077,7 +9808,7 @@ func (x *ProcessBuild) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessBuild.ProtoReflect.Descriptor instead.
 func (*ProcessBuild) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{115}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ProcessBuild) GetNodeId() string {
@@ -9130,7 +9861,7 @@ type FinishUpgradeRequest struct {
 
 func (x *FinishUpgradeRequest) Reset() {
 	*x = FinishUpgradeRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9142,7 +9873,7 @@ func (x *FinishUpgradeRequest) String() string {
 func (*FinishUpgradeRequest) ProtoMessage() {}
 
 func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[116]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9155,7 +9886,7 @@ func (x *FinishUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{116}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
 }
 
 type FinishUpgradeResponse struct {
@@ -9168,7 +9899,7 @@ type FinishUpgradeResponse struct {
 
 func (x *FinishUpgradeResponse) Reset() {
 	*x = FinishUpgradeResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9180,7 +9911,7 @@ func (x *FinishUpgradeResponse) String() string {
 func (*FinishUpgradeResponse) ProtoMessage() {}
 
 func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[117]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9193,7 +9924,7 @@ func (x *FinishUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinishUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{117}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *FinishUpgradeResponse) GetClusterVersion() uint32 {
@@ -9220,7 +9951,7 @@ type SwitchIdempotencyStoreRequest struct {
 
 func (x *SwitchIdempotencyStoreRequest) Reset() {
 	*x = SwitchIdempotencyStoreRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9232,7 +9963,7 @@ func (x *SwitchIdempotencyStoreRequest) String() string {
 func (*SwitchIdempotencyStoreRequest) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[118]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9245,7 +9976,7 @@ func (x *SwitchIdempotencyStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreRequest.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{118}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SwitchIdempotencyStoreRequest) GetDiscardRecords() bool {
@@ -9265,7 +9996,7 @@ type SwitchIdempotencyStoreResponse struct {
 
 func (x *SwitchIdempotencyStoreResponse) Reset() {
 	*x = SwitchIdempotencyStoreResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9277,7 +10008,7 @@ func (x *SwitchIdempotencyStoreResponse) String() string {
 func (*SwitchIdempotencyStoreResponse) ProtoMessage() {}
 
 func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[119]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9290,7 +10021,7 @@ func (x *SwitchIdempotencyStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SwitchIdempotencyStoreResponse.ProtoReflect.Descriptor instead.
 func (*SwitchIdempotencyStoreResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{119}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SwitchIdempotencyStoreResponse) GetStores() *IdempotencyStores {
@@ -9319,7 +10050,7 @@ type IdempotencyStores struct {
 
 func (x *IdempotencyStores) Reset() {
 	*x = IdempotencyStores{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9331,7 +10062,7 @@ func (x *IdempotencyStores) String() string {
 func (*IdempotencyStores) ProtoMessage() {}
 
 func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[120]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9344,7 +10075,7 @@ func (x *IdempotencyStores) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdempotencyStores.ProtoReflect.Descriptor instead.
 func (*IdempotencyStores) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{120}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *IdempotencyStores) GetCurrent() string {
@@ -9379,7 +10110,7 @@ type ExplainRequest struct {
 
 func (x *ExplainRequest) Reset() {
 	*x = ExplainRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9391,7 +10122,7 @@ func (x *ExplainRequest) String() string {
 func (*ExplainRequest) ProtoMessage() {}
 
 func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[121]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9404,7 +10135,7 @@ func (x *ExplainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{121}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ExplainRequest) GetTenantId() string {
@@ -9448,7 +10179,7 @@ type ExplainResponse struct {
 
 func (x *ExplainResponse) Reset() {
 	*x = ExplainResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9460,7 +10191,7 @@ func (x *ExplainResponse) String() string {
 func (*ExplainResponse) ProtoMessage() {}
 
 func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[122]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9473,7 +10204,7 @@ func (x *ExplainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainResponse.ProtoReflect.Descriptor instead.
 func (*ExplainResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{122}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ExplainResponse) GetTenantId() string {
@@ -9573,7 +10304,7 @@ type ExplainedLock struct {
 
 func (x *ExplainedLock) Reset() {
 	*x = ExplainedLock{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9585,7 +10316,7 @@ func (x *ExplainedLock) String() string {
 func (*ExplainedLock) ProtoMessage() {}
 
 func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[123]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9598,7 +10329,7 @@ func (x *ExplainedLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLock.ProtoReflect.Descriptor instead.
 func (*ExplainedLock) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{123}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ExplainedLock) GetTransactionId() string {
@@ -9650,7 +10381,7 @@ type ExplainedReplica struct {
 
 func (x *ExplainedReplica) Reset() {
 	*x = ExplainedReplica{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9662,7 +10393,7 @@ func (x *ExplainedReplica) String() string {
 func (*ExplainedReplica) ProtoMessage() {}
 
 func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[124]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9675,7 +10406,7 @@ func (x *ExplainedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedReplica.ProtoReflect.Descriptor instead.
 func (*ExplainedReplica) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{124}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ExplainedReplica) GetNodeId() string {
@@ -9780,7 +10511,7 @@ type ExplainedLevel struct {
 
 func (x *ExplainedLevel) Reset() {
 	*x = ExplainedLevel{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9792,7 +10523,7 @@ func (x *ExplainedLevel) String() string {
 func (*ExplainedLevel) ProtoMessage() {}
 
 func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[125]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9805,7 +10536,7 @@ func (x *ExplainedLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainedLevel.ProtoReflect.Descriptor instead.
 func (*ExplainedLevel) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{125}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ExplainedLevel) GetConsistency() string {
@@ -9842,7 +10573,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9854,7 +10585,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[126]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9867,7 +10598,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{126}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Trace) GetSteps() []*TraceStep {
@@ -9910,7 +10641,7 @@ type TraceStep struct {
 
 func (x *TraceStep) Reset() {
 	*x = TraceStep{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9922,7 +10653,7 @@ func (x *TraceStep) String() string {
 func (*TraceStep) ProtoMessage() {}
 
 func (x *TraceStep) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[127]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9935,7 +10666,7 @@ func (x *TraceStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceStep.ProtoReflect.Descriptor instead.
 func (*TraceStep) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{127}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *TraceStep) GetAtUs() int64 {
@@ -10018,7 +10749,7 @@ type StoredVersion struct {
 
 func (x *StoredVersion) Reset() {
 	*x = StoredVersion{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10030,7 +10761,7 @@ func (x *StoredVersion) String() string {
 func (*StoredVersion) ProtoMessage() {}
 
 func (x *StoredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[128]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10043,7 +10774,7 @@ func (x *StoredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredVersion.ProtoReflect.Descriptor instead.
 func (*StoredVersion) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{128}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *StoredVersion) GetKey() string {
@@ -10087,7 +10818,7 @@ type BeginBackupRequest struct {
 
 func (x *BeginBackupRequest) Reset() {
 	*x = BeginBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10099,7 +10830,7 @@ func (x *BeginBackupRequest) String() string {
 func (*BeginBackupRequest) ProtoMessage() {}
 
 func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[129]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10112,7 +10843,7 @@ func (x *BeginBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupRequest.ProtoReflect.Descriptor instead.
 func (*BeginBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{129}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *BeginBackupRequest) GetPreviousMark() []byte {
@@ -10152,14 +10883,15 @@ type BeginBackupResponse struct {
 	ClusterVersion uint32         `protobuf:"varint,11,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
 	// The storage nodes that have taken the snapshot, but cannot continue the chosen base. Only a full backup lets them
 	// take part again.
-	StrandedNodes []string `protobuf:"bytes,12,rep,name=stranded_nodes,json=strandedNodes,proto3" json:"stranded_nodes,omitempty"`
+	StrandedNodes []string           `protobuf:"bytes,12,rep,name=stranded_nodes,json=strandedNodes,proto3" json:"stranded_nodes,omitempty"`
+	Indexes       []*IndexDefinition `protobuf:"bytes,20,rep,name=indexes,proto3" json:"indexes,omitempty"` // oldest first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BeginBackupResponse) Reset() {
 	*x = BeginBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10171,7 +10903,7 @@ func (x *BeginBackupResponse) String() string {
 func (*BeginBackupResponse) ProtoMessage() {}
 
 func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[130]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10184,7 +10916,7 @@ func (x *BeginBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginBackupResponse.ProtoReflect.Descriptor instead.
 func (*BeginBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{130}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *BeginBackupResponse) GetMark() []byte {
@@ -10257,6 +10989,13 @@ func (x *BeginBackupResponse) GetStrandedNodes() []string {
 	return nil
 }
 
+func (x *BeginBackupResponse) GetIndexes() []*IndexDefinition {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
 // An incremental backup may skip a tenant that its base holds completely, whose replication factor is listed here, and
 // whose keyspace is not.
 type BackupChanges struct {
@@ -10269,7 +11008,7 @@ type BackupChanges struct {
 
 func (x *BackupChanges) Reset() {
 	*x = BackupChanges{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10281,7 +11020,7 @@ func (x *BackupChanges) String() string {
 func (*BackupChanges) ProtoMessage() {}
 
 func (x *BackupChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[131]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10294,7 +11033,7 @@ func (x *BackupChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupChanges.ProtoReflect.Descriptor instead.
 func (*BackupChanges) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{131}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BackupChanges) GetKeyspaces() []string {
@@ -10321,7 +11060,7 @@ type EndBackupRequest struct {
 
 func (x *EndBackupRequest) Reset() {
 	*x = EndBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10333,7 +11072,7 @@ func (x *EndBackupRequest) String() string {
 func (*EndBackupRequest) ProtoMessage() {}
 
 func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[132]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10346,7 +11085,7 @@ func (x *EndBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupRequest.ProtoReflect.Descriptor instead.
 func (*EndBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{132}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *EndBackupRequest) GetSnapshot() []byte {
@@ -10372,7 +11111,7 @@ type EndBackupResponse struct {
 
 func (x *EndBackupResponse) Reset() {
 	*x = EndBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10384,7 +11123,7 @@ func (x *EndBackupResponse) String() string {
 func (*EndBackupResponse) ProtoMessage() {}
 
 func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[133]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10397,7 +11136,7 @@ func (x *EndBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndBackupResponse.ProtoReflect.Descriptor instead.
 func (*EndBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{133}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *EndBackupResponse) GetMark() []byte {
@@ -10418,7 +11157,7 @@ type TransactionVerdict struct {
 
 func (x *TransactionVerdict) Reset() {
 	*x = TransactionVerdict{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10430,7 +11169,7 @@ func (x *TransactionVerdict) String() string {
 func (*TransactionVerdict) ProtoMessage() {}
 
 func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[134]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10443,7 +11182,7 @@ func (x *TransactionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransactionVerdict.ProtoReflect.Descriptor instead.
 func (*TransactionVerdict) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{134}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *TransactionVerdict) GetTransactionId() []byte {
@@ -10471,7 +11210,7 @@ type RecordBackupRequest struct {
 
 func (x *RecordBackupRequest) Reset() {
 	*x = RecordBackupRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10483,7 +11222,7 @@ func (x *RecordBackupRequest) String() string {
 func (*RecordBackupRequest) ProtoMessage() {}
 
 func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[135]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10496,7 +11235,7 @@ func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
 func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{135}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *RecordBackupRequest) GetClusterId() string {
@@ -10528,7 +11267,7 @@ type RecordBackupResponse struct {
 
 func (x *RecordBackupResponse) Reset() {
 	*x = RecordBackupResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10540,7 +11279,7 @@ func (x *RecordBackupResponse) String() string {
 func (*RecordBackupResponse) ProtoMessage() {}
 
 func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[136]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10553,7 +11292,7 @@ func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
 func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{136}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{147}
 }
 
 type ExportVersionsRequest struct {
@@ -10579,7 +11318,7 @@ type ExportVersionsRequest struct {
 
 func (x *ExportVersionsRequest) Reset() {
 	*x = ExportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10591,7 +11330,7 @@ func (x *ExportVersionsRequest) String() string {
 func (*ExportVersionsRequest) ProtoMessage() {}
 
 func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[137]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10604,7 +11343,7 @@ func (x *ExportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ExportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{137}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *ExportVersionsRequest) GetTenantId() string {
@@ -10682,7 +11421,7 @@ type ExportVersionsResponse struct {
 
 func (x *ExportVersionsResponse) Reset() {
 	*x = ExportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10694,7 +11433,7 @@ func (x *ExportVersionsResponse) String() string {
 func (*ExportVersionsResponse) ProtoMessage() {}
 
 func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[138]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10707,7 +11446,7 @@ func (x *ExportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ExportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{138}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *ExportVersionsResponse) GetVersions() []*StoredVersion {
@@ -10752,7 +11491,7 @@ type ImportVersionsRequest struct {
 
 func (x *ImportVersionsRequest) Reset() {
 	*x = ImportVersionsRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10764,7 +11503,7 @@ func (x *ImportVersionsRequest) String() string {
 func (*ImportVersionsRequest) ProtoMessage() {}
 
 func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[139]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10777,7 +11516,7 @@ func (x *ImportVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ImportVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{139}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *ImportVersionsRequest) GetTenantId() string {
@@ -10836,7 +11575,7 @@ type ImportVersionsResponse struct {
 
 func (x *ImportVersionsResponse) Reset() {
 	*x = ImportVersionsResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10848,7 +11587,7 @@ func (x *ImportVersionsResponse) String() string {
 func (*ImportVersionsResponse) ProtoMessage() {}
 
 func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[140]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10861,7 +11600,7 @@ func (x *ImportVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ImportVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{140}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *ImportVersionsResponse) GetSuccess() bool {
@@ -10922,7 +11661,7 @@ type UndoChange struct {
 
 func (x *UndoChange) Reset() {
 	*x = UndoChange{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10934,7 +11673,7 @@ func (x *UndoChange) String() string {
 func (*UndoChange) ProtoMessage() {}
 
 func (x *UndoChange) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[141]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10947,7 +11686,7 @@ func (x *UndoChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoChange.ProtoReflect.Descriptor instead.
 func (*UndoChange) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{141}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *UndoChange) GetKey() string {
@@ -11012,7 +11751,7 @@ type UndoChangesRequest struct {
 
 func (x *UndoChangesRequest) Reset() {
 	*x = UndoChangesRequest{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[142]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11024,7 +11763,7 @@ func (x *UndoChangesRequest) String() string {
 func (*UndoChangesRequest) ProtoMessage() {}
 
 func (x *UndoChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[142]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11037,7 +11776,7 @@ func (x *UndoChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoChangesRequest.ProtoReflect.Descriptor instead.
 func (*UndoChangesRequest) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{142}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *UndoChangesRequest) GetTenantId() string {
@@ -11089,7 +11828,7 @@ type UndoContent struct {
 
 func (x *UndoContent) Reset() {
 	*x = UndoContent{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[143]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11101,7 +11840,7 @@ func (x *UndoContent) String() string {
 func (*UndoContent) ProtoMessage() {}
 
 func (x *UndoContent) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[143]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11114,7 +11853,7 @@ func (x *UndoContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoContent.ProtoReflect.Descriptor instead.
 func (*UndoContent) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{143}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *UndoContent) GetExists() bool {
@@ -11163,7 +11902,7 @@ type UndoChangesResponse struct {
 
 func (x *UndoChangesResponse) Reset() {
 	*x = UndoChangesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[144]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11175,7 +11914,7 @@ func (x *UndoChangesResponse) String() string {
 func (*UndoChangesResponse) ProtoMessage() {}
 
 func (x *UndoChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[144]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11188,7 +11927,7 @@ func (x *UndoChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoChangesResponse.ProtoReflect.Descriptor instead.
 func (*UndoChangesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{144}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *UndoChangesResponse) GetOutcomes() []UndoChangesResponse_Outcome {
@@ -11443,7 +12182,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0fPipelineRequest\x12H\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2(.pairdb.coordinator.v1.PipelineOperationR\n" +
-	"operations\"\xa7\a\n" +
+	"operations\"\xf6\a\n" +
 	"\x11PipelineOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12A\n" +
 	"\x04kind\x18\x02 \x01(\x0e2-.pairdb.coordinator.v1.PipelineOperation.KindR\x04kind\x12\x1b\n" +
@@ -11471,7 +12210,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04type\x18\x15 \x01(\tR\x04type\x12\x19\n" +
 	"\bstamp_ms\x18\x16 \x01(\x03R\astampMs\x12:\n" +
 	"\x04list\x18\x17 \x01(\v2&.pairdb.coordinator.v1.ListKeysRequestR\x04list\x12 \n" +
-	"\vtransaction\x18\x18 \x01(\fR\vtransaction\"\x82\x01\n" +
+	"\vtransaction\x18\x18 \x01(\fR\vtransaction\x12=\n" +
+	"\x05query\x18\x19 \x01(\v2'.pairdb.coordinator.v1.QueryKeysRequestR\x05query\"\x92\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -11480,13 +12220,15 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tKIND_READ\x10\x03\x12\x12\n" +
 	"\x0eKIND_INCREMENT\x10\x04\x12\r\n" +
 	"\tKIND_LIST\x10\x05\x12\x11\n" +
-	"\rKIND_TRANSACT\x10\x06B\x06\n" +
+	"\rKIND_TRANSACT\x10\x06\x12\x0e\n" +
+	"\n" +
+	"KIND_QUERY\x10\aB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\x82\x01\n" +
 	"\x10PipelineResponse\x12?\n" +
 	"\aanswers\x18\x01 \x03(\v2%.pairdb.coordinator.v1.PipelineAnswerR\aanswers\x12\x17\n" +
 	"\atime_ms\x18\x02 \x01(\x03R\x06timeMs\x12\x14\n" +
-	"\x05group\x18\x03 \x01(\tR\x05group\"\x8b\x05\n" +
+	"\x05group\x18\x03 \x01(\tR\x05group\"\xcf\x05\n" +
 	"\x0ePipelineAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12>\n" +
 	"\x06status\x18\x02 \x01(\v2&.pairdb.coordinator.v1.OperationStatusR\x06status\x12\x14\n" +
@@ -11506,7 +12248,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x06follow\x18\x0e \x01(\tR\x06follow\x12;\n" +
 	"\x04page\x18\x0f \x01(\v2'.pairdb.coordinator.v1.ListKeysResponseR\x04page\x12 \n" +
 	"\vtransaction\x18\x10 \x01(\fR\vtransaction\x12!\n" +
-	"\fpartition_by\x18\x11 \x01(\tR\vpartitionBy\"\x8f\x01\n" +
+	"\fpartition_by\x18\x11 \x01(\tR\vpartitionBy\x12B\n" +
+	"\amatches\x18\x12 \x01(\v2(.pairdb.coordinator.v1.QueryKeysResponseR\amatches\"\x8f\x01\n" +
 	"\x11BatchWriteRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12 \n" +
 	"\vconsistency\x18\x02 \x01(\tR\vconsistency\x12;\n" +
@@ -11568,7 +12311,59 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05after\x18\b \x01(\tR\x05after\x12\x14\n" +
 	"\x05group\x18\t \x01(\tR\x05group\x12!\n" +
 	"\fpartition_by\x18\n" +
-	" \x01(\tR\vpartitionBy\"\xe0\x02\n" +
+	" \x01(\tR\vpartitionBy\"\x98\x02\n" +
+	"\x10QueryKeysRequest\x12\x1b\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x14\n" +
+	"\x05where\x18\x03 \x01(\tR\x05where\x12\x19\n" +
+	"\border_by\x18\x04 \x03(\tR\aorderBy\x12\x18\n" +
+	"\areverse\x18\x05 \x01(\bR\areverse\x12\x14\n" +
+	"\x05limit\x18\x06 \x01(\x05R\x05limit\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\a \x01(\tR\tpageToken\x12%\n" +
+	"\x0einclude_values\x18\b \x01(\bR\rincludeValues\x12\x14\n" +
+	"\x05count\x18\t \x01(\bR\x05count\x12\x12\n" +
+	"\x04scan\x18\n" +
+	" \x01(\bR\x04scan\"\xcb\x02\n" +
+	"\x11QueryKeysResponse\x12\x12\n" +
+	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12;\n" +
+	"\x06values\x18\x03 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\x12>\n" +
+	"\bmetadata\x18\x04 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadata\x12\x14\n" +
+	"\x05count\x18\x05 \x01(\x03R\x05count\x12\x14\n" +
+	"\x05index\x18\x06 \x01(\tR\x05index\x12\x18\n" +
+	"\avisited\x18\a \x01(\x03R\avisited\x12\x14\n" +
+	"\x05group\x18\b \x01(\tR\x05group\x12!\n" +
+	"\fpartition_by\x18\t \x01(\tR\vpartitionBy\"[\n" +
+	"\x0fIndexDefinition\x12\x18\n" +
+	"\atenants\x18\x01 \x01(\tR\atenants\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x16\n" +
+	"\x06fields\x18\x03 \x03(\tR\x06fields\"\xb9\x01\n" +
+	"\x05Index\x12\x18\n" +
+	"\atenants\x18\x01 \x01(\tR\atenants\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x16\n" +
+	"\x06fields\x18\x03 \x03(\tR\x06fields\x12\x16\n" +
+	"\x06usable\x18\x04 \x01(\bR\x06usable\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x128\n" +
+	"\x05nodes\x18\x06 \x03(\v2\".pairdb.coordinator.v1.IndexOnNodeR\x05nodes\"\xbd\x01\n" +
+	"\vIndexOnNode\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1a\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\x12\x12\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done\x12\x12\n" +
+	"\x04keys\x18\x04 \x01(\x03R\x04keys\x12!\n" +
+	"\fcrowded_keys\x18\x05 \x01(\x03R\vcrowdedKeys\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x18\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\"R\n" +
+	"\x12CreateIndexRequest\x12<\n" +
+	"\x05index\x18\x01 \x01(\v2&.pairdb.coordinator.v1.IndexDefinitionR\x05index\"I\n" +
+	"\x13CreateIndexResponse\x122\n" +
+	"\x05index\x18\x01 \x01(\v2\x1c.pairdb.coordinator.v1.IndexR\x05index\"\x14\n" +
+	"\x12ListIndexesRequest\"M\n" +
+	"\x13ListIndexesResponse\x126\n" +
+	"\aindexes\x18\x01 \x03(\v2\x1c.pairdb.coordinator.v1.IndexR\aindexes\"R\n" +
+	"\x12DeleteIndexRequest\x12<\n" +
+	"\x05index\x18\x01 \x01(\v2&.pairdb.coordinator.v1.IndexDefinitionR\x05index\"\x15\n" +
+	"\x13DeleteIndexResponse\"\xe0\x02\n" +
 	"\x0fScanKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +
@@ -12073,7 +12868,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x12BeginBackupRequest\x12#\n" +
 	"\rprevious_mark\x18\x01 \x01(\fR\fpreviousMark\x12\x1a\n" +
 	"\bsnapshot\x18\x02 \x01(\bR\bsnapshot\x12#\n" +
-	"\rearlier_marks\x18\x03 \x03(\fR\fearlierMarks\"\xef\x02\n" +
+	"\rearlier_marks\x18\x03 \x03(\fR\fearlierMarks\"\xb1\x03\n" +
 	"\x13BeginBackupResponse\x12\x12\n" +
 	"\x04mark\x18\x01 \x01(\fR\x04mark\x12\x1f\n" +
 	"\vfull_reason\x18\x02 \x01(\tR\n" +
@@ -12088,7 +12883,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tmigrating\x18\n" +
 	" \x01(\bR\tmigrating\x12'\n" +
 	"\x0fcluster_version\x18\v \x01(\rR\x0eclusterVersion\x12%\n" +
-	"\x0estranded_nodes\x18\f \x03(\tR\rstrandedNodes\"^\n" +
+	"\x0estranded_nodes\x18\f \x03(\tR\rstrandedNodes\x12@\n" +
+	"\aindexes\x18\x14 \x03(\v2&.pairdb.coordinator.v1.IndexDefinitionR\aindexes\"^\n" +
 	"\rBackupChanges\x12\x1c\n" +
 	"\tkeyspaces\x18\x01 \x03(\tR\tkeyspaces\x12/\n" +
 	"\x13replication_factors\x18\x02 \x03(\x05R\x12replicationFactors\"S\n" +
@@ -12168,7 +12964,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x10OUTCOME_RESTORED\x10\x01\x12\x13\n" +
 	"\x0fOUTCOME_DELETED\x10\x02\x12\x1a\n" +
 	"\x16OUTCOME_ALREADY_UNDONE\x10\x03\x12\x14\n" +
-	"\x10OUTCOME_CONFLICT\x10\x042\xe4*\n" +
+	"\x10OUTCOME_CONFLICT\x10\x042\xf6-\n" +
 	"\x12CoordinatorService\x12j\n" +
 	"\rWriteKeyValue\x12+.pairdb.coordinator.v1.WriteKeyValueRequest\x1a,.pairdb.coordinator.v1.WriteKeyValueResponse\x12g\n" +
 	"\fReadKeyValue\x12*.pairdb.coordinator.v1.ReadKeyValueRequest\x1a+.pairdb.coordinator.v1.ReadKeyValueResponse\x12m\n" +
@@ -12186,7 +12982,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\n" +
 	"BatchWrite\x12(.pairdb.coordinator.v1.BatchWriteRequest\x1a).pairdb.coordinator.v1.BatchWriteResponse\x12^\n" +
 	"\tBatchRead\x12'.pairdb.coordinator.v1.BatchReadRequest\x1a(.pairdb.coordinator.v1.BatchReadResponse\x12[\n" +
-	"\bListKeys\x12&.pairdb.coordinator.v1.ListKeysRequest\x1a'.pairdb.coordinator.v1.ListKeysResponse\x12d\n" +
+	"\bListKeys\x12&.pairdb.coordinator.v1.ListKeysRequest\x1a'.pairdb.coordinator.v1.ListKeysResponse\x12^\n" +
+	"\tQueryKeys\x12'.pairdb.coordinator.v1.QueryKeysRequest\x1a(.pairdb.coordinator.v1.QueryKeysResponse\x12d\n" +
 	"\vListHotKeys\x12).pairdb.coordinator.v1.ListHotKeysRequest\x1a*.pairdb.coordinator.v1.ListHotKeysResponse\x12]\n" +
 	"\bScanKeys\x12&.pairdb.coordinator.v1.ScanKeysRequest\x1a'.pairdb.coordinator.v1.ScanKeysResponse0\x01\x12`\n" +
 	"\tWatchKeys\x12'.pairdb.coordinator.v1.WatchKeysRequest\x1a(.pairdb.coordinator.v1.WatchKeysResponse0\x01\x12g\n" +
@@ -12199,7 +12996,10 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x0fListRevocations\x12-.pairdb.coordinator.v1.ListRevocationsRequest\x1a..pairdb.coordinator.v1.ListRevocationsResponse\x12p\n" +
 	"\x0fGetTenantLimits\x12-.pairdb.coordinator.v1.GetTenantLimitsRequest\x1a..pairdb.coordinator.v1.GetTenantLimitsResponse\x12p\n" +
 	"\x0fSetTenantLimits\x12-.pairdb.coordinator.v1.SetTenantLimitsRequest\x1a..pairdb.coordinator.v1.SetTenantLimitsResponse\x12^\n" +
-	"\tSetTenant\x12'.pairdb.coordinator.v1.SetTenantRequest\x1a(.pairdb.coordinator.v1.SetTenantResponse\x12m\n" +
+	"\tSetTenant\x12'.pairdb.coordinator.v1.SetTenantRequest\x1a(.pairdb.coordinator.v1.SetTenantResponse\x12d\n" +
+	"\vCreateIndex\x12).pairdb.coordinator.v1.CreateIndexRequest\x1a*.pairdb.coordinator.v1.CreateIndexResponse\x12d\n" +
+	"\vListIndexes\x12).pairdb.coordinator.v1.ListIndexesRequest\x1a*.pairdb.coordinator.v1.ListIndexesResponse\x12d\n" +
+	"\vDeleteIndex\x12).pairdb.coordinator.v1.DeleteIndexRequest\x1a*.pairdb.coordinator.v1.DeleteIndexResponse\x12m\n" +
 	"\x0eAddStorageNode\x12,.pairdb.coordinator.v1.AddStorageNodeRequest\x1a-.pairdb.coordinator.v1.AddStorageNodeResponse\x12v\n" +
 	"\x11RemoveStorageNode\x12/.pairdb.coordinator.v1.RemoveStorageNodeRequest\x1a0.pairdb.coordinator.v1.RemoveStorageNodeResponse\x12s\n" +
 	"\x10ListStorageNodes\x12..pairdb.coordinator.v1.ListStorageNodesRequest\x1a/.pairdb.coordinator.v1.ListStorageNodesResponse\x12s\n" +
@@ -12240,7 +13040,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 145)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 156)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
@@ -12288,108 +13088,119 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*ListKeysRequest)(nil),                 // 43: pairdb.coordinator.v1.ListKeysRequest
 	(*KeyMetadata)(nil),                     // 44: pairdb.coordinator.v1.KeyMetadata
 	(*ListKeysResponse)(nil),                // 45: pairdb.coordinator.v1.ListKeysResponse
-	(*ScanKeysRequest)(nil),                 // 46: pairdb.coordinator.v1.ScanKeysRequest
-	(*ScannedValue)(nil),                    // 47: pairdb.coordinator.v1.ScannedValue
-	(*ScanKeysResponse)(nil),                // 48: pairdb.coordinator.v1.ScanKeysResponse
-	(*WatchKeysRequest)(nil),                // 49: pairdb.coordinator.v1.WatchKeysRequest
-	(*WatchKeysResponse)(nil),               // 50: pairdb.coordinator.v1.WatchKeysResponse
-	(*KeyChange)(nil),                       // 51: pairdb.coordinator.v1.KeyChange
-	(*CreateTenantRequest)(nil),             // 52: pairdb.coordinator.v1.CreateTenantRequest
-	(*CreateTenantResponse)(nil),            // 53: pairdb.coordinator.v1.CreateTenantResponse
-	(*UpdateReplicationFactorRequest)(nil),  // 54: pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	(*UpdateReplicationFactorResponse)(nil), // 55: pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	(*GetTenantRequest)(nil),                // 56: pairdb.coordinator.v1.GetTenantRequest
-	(*GetTenantResponse)(nil),               // 57: pairdb.coordinator.v1.GetTenantResponse
-	(*ListHotKeysRequest)(nil),              // 58: pairdb.coordinator.v1.ListHotKeysRequest
-	(*ListHotKeysResponse)(nil),             // 59: pairdb.coordinator.v1.ListHotKeysResponse
-	(*HotKey)(nil),                          // 60: pairdb.coordinator.v1.HotKey
-	(*ListTenantsRequest)(nil),              // 61: pairdb.coordinator.v1.ListTenantsRequest
-	(*ListTenantsResponse)(nil),             // 62: pairdb.coordinator.v1.ListTenantsResponse
-	(*DeleteTenantRequest)(nil),             // 63: pairdb.coordinator.v1.DeleteTenantRequest
-	(*DeleteTenantResponse)(nil),            // 64: pairdb.coordinator.v1.DeleteTenantResponse
-	(*RevokeTokensRequest)(nil),             // 65: pairdb.coordinator.v1.RevokeTokensRequest
-	(*RevokeTokensResponse)(nil),            // 66: pairdb.coordinator.v1.RevokeTokensResponse
-	(*ListRevocationsRequest)(nil),          // 67: pairdb.coordinator.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),         // 68: pairdb.coordinator.v1.ListRevocationsResponse
-	(*Revocation)(nil),                      // 69: pairdb.coordinator.v1.Revocation
-	(*TenantLimits)(nil),                    // 70: pairdb.coordinator.v1.TenantLimits
-	(*GetTenantLimitsRequest)(nil),          // 71: pairdb.coordinator.v1.GetTenantLimitsRequest
-	(*GetTenantLimitsResponse)(nil),         // 72: pairdb.coordinator.v1.GetTenantLimitsResponse
-	(*SetTenantLimitsRequest)(nil),          // 73: pairdb.coordinator.v1.SetTenantLimitsRequest
-	(*SetTenantLimitsResponse)(nil),         // 74: pairdb.coordinator.v1.SetTenantLimitsResponse
-	(*SetTenantRequest)(nil),                // 75: pairdb.coordinator.v1.SetTenantRequest
-	(*SetTenantResponse)(nil),               // 76: pairdb.coordinator.v1.SetTenantResponse
-	(*AddStorageNodeRequest)(nil),           // 77: pairdb.coordinator.v1.AddStorageNodeRequest
-	(*AddStorageNodeResponse)(nil),          // 78: pairdb.coordinator.v1.AddStorageNodeResponse
-	(*RemoveStorageNodeRequest)(nil),        // 79: pairdb.coordinator.v1.RemoveStorageNodeRequest
-	(*RemoveStorageNodeResponse)(nil),       // 80: pairdb.coordinator.v1.RemoveStorageNodeResponse
-	(*GetMigrationStatusRequest)(nil),       // 81: pairdb.coordinator.v1.GetMigrationStatusRequest
-	(*GetMigrationStatusResponse)(nil),      // 82: pairdb.coordinator.v1.GetMigrationStatusResponse
-	(*MigrationProgress)(nil),               // 83: pairdb.coordinator.v1.MigrationProgress
-	(*ListMigrationsRequest)(nil),           // 84: pairdb.coordinator.v1.ListMigrationsRequest
-	(*ListMigrationsResponse)(nil),          // 85: pairdb.coordinator.v1.ListMigrationsResponse
-	(*CancelMigrationRequest)(nil),          // 86: pairdb.coordinator.v1.CancelMigrationRequest
-	(*CancelMigrationResponse)(nil),         // 87: pairdb.coordinator.v1.CancelMigrationResponse
-	(*ListStorageNodesRequest)(nil),         // 88: pairdb.coordinator.v1.ListStorageNodesRequest
-	(*ListStorageNodesResponse)(nil),        // 89: pairdb.coordinator.v1.ListStorageNodesResponse
-	(*NodeAddress)(nil),                     // 90: pairdb.coordinator.v1.NodeAddress
-	(*RecoverMetadataRequest)(nil),          // 91: pairdb.coordinator.v1.RecoverMetadataRequest
-	(*RecoverMetadataResponse)(nil),         // 92: pairdb.coordinator.v1.RecoverMetadataResponse
-	(*AcceptOlderDisksRequest)(nil),         // 93: pairdb.coordinator.v1.AcceptOlderDisksRequest
-	(*AcceptOlderDisksResponse)(nil),        // 94: pairdb.coordinator.v1.AcceptOlderDisksResponse
-	(*StorageNodeInfo)(nil),                 // 95: pairdb.coordinator.v1.StorageNodeInfo
-	(*PlanNodeChangeRequest)(nil),           // 96: pairdb.coordinator.v1.PlanNodeChangeRequest
-	(*ApplyZonesRequest)(nil),               // 97: pairdb.coordinator.v1.ApplyZonesRequest
-	(*ApplyZonesResponse)(nil),              // 98: pairdb.coordinator.v1.ApplyZonesResponse
-	(*PlanNodeChangeResponse)(nil),          // 99: pairdb.coordinator.v1.PlanNodeChangeResponse
-	(*PlannedZone)(nil),                     // 100: pairdb.coordinator.v1.PlannedZone
-	(*PlannedMove)(nil),                     // 101: pairdb.coordinator.v1.PlannedMove
-	(*PlannedNode)(nil),                     // 102: pairdb.coordinator.v1.PlannedNode
-	(*CompactNodesRequest)(nil),             // 103: pairdb.coordinator.v1.CompactNodesRequest
-	(*CompactNodesResponse)(nil),            // 104: pairdb.coordinator.v1.CompactNodesResponse
-	(*RepairReplicasRequest)(nil),           // 105: pairdb.coordinator.v1.RepairReplicasRequest
-	(*RepairReplicasResponse)(nil),          // 106: pairdb.coordinator.v1.RepairReplicasResponse
-	(*GetStatusRequest)(nil),                // 107: pairdb.coordinator.v1.GetStatusRequest
-	(*Verdict)(nil),                         // 108: pairdb.coordinator.v1.Verdict
-	(*Finding)(nil),                         // 109: pairdb.coordinator.v1.Finding
-	(*GetStatusResponse)(nil),               // 110: pairdb.coordinator.v1.GetStatusResponse
-	(*StoreStatus)(nil),                     // 111: pairdb.coordinator.v1.StoreStatus
-	(*NodeStatus)(nil),                      // 112: pairdb.coordinator.v1.NodeStatus
-	(*ListCoordinatorsRequest)(nil),         // 113: pairdb.coordinator.v1.ListCoordinatorsRequest
-	(*ListCoordinatorsResponse)(nil),        // 114: pairdb.coordinator.v1.ListCoordinatorsResponse
-	(*CoordinatorInfo)(nil),                 // 115: pairdb.coordinator.v1.CoordinatorInfo
-	(*GetUpgradeStatusRequest)(nil),         // 116: pairdb.coordinator.v1.GetUpgradeStatusRequest
-	(*GetUpgradeStatusResponse)(nil),        // 117: pairdb.coordinator.v1.GetUpgradeStatusResponse
-	(*ProcessBuild)(nil),                    // 118: pairdb.coordinator.v1.ProcessBuild
-	(*FinishUpgradeRequest)(nil),            // 119: pairdb.coordinator.v1.FinishUpgradeRequest
-	(*FinishUpgradeResponse)(nil),           // 120: pairdb.coordinator.v1.FinishUpgradeResponse
-	(*SwitchIdempotencyStoreRequest)(nil),   // 121: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	(*SwitchIdempotencyStoreResponse)(nil),  // 122: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	(*IdempotencyStores)(nil),               // 123: pairdb.coordinator.v1.IdempotencyStores
-	(*ExplainRequest)(nil),                  // 124: pairdb.coordinator.v1.ExplainRequest
-	(*ExplainResponse)(nil),                 // 125: pairdb.coordinator.v1.ExplainResponse
-	(*ExplainedLock)(nil),                   // 126: pairdb.coordinator.v1.ExplainedLock
-	(*ExplainedReplica)(nil),                // 127: pairdb.coordinator.v1.ExplainedReplica
-	(*ExplainedLevel)(nil),                  // 128: pairdb.coordinator.v1.ExplainedLevel
-	(*Trace)(nil),                           // 129: pairdb.coordinator.v1.Trace
-	(*TraceStep)(nil),                       // 130: pairdb.coordinator.v1.TraceStep
-	(*StoredVersion)(nil),                   // 131: pairdb.coordinator.v1.StoredVersion
-	(*BeginBackupRequest)(nil),              // 132: pairdb.coordinator.v1.BeginBackupRequest
-	(*BeginBackupResponse)(nil),             // 133: pairdb.coordinator.v1.BeginBackupResponse
-	(*BackupChanges)(nil),                   // 134: pairdb.coordinator.v1.BackupChanges
-	(*EndBackupRequest)(nil),                // 135: pairdb.coordinator.v1.EndBackupRequest
-	(*EndBackupResponse)(nil),               // 136: pairdb.coordinator.v1.EndBackupResponse
-	(*TransactionVerdict)(nil),              // 137: pairdb.coordinator.v1.TransactionVerdict
-	(*RecordBackupRequest)(nil),             // 138: pairdb.coordinator.v1.RecordBackupRequest
-	(*RecordBackupResponse)(nil),            // 139: pairdb.coordinator.v1.RecordBackupResponse
-	(*ExportVersionsRequest)(nil),           // 140: pairdb.coordinator.v1.ExportVersionsRequest
-	(*ExportVersionsResponse)(nil),          // 141: pairdb.coordinator.v1.ExportVersionsResponse
-	(*ImportVersionsRequest)(nil),           // 142: pairdb.coordinator.v1.ImportVersionsRequest
-	(*ImportVersionsResponse)(nil),          // 143: pairdb.coordinator.v1.ImportVersionsResponse
-	(*UndoChange)(nil),                      // 144: pairdb.coordinator.v1.UndoChange
-	(*UndoChangesRequest)(nil),              // 145: pairdb.coordinator.v1.UndoChangesRequest
-	(*UndoContent)(nil),                     // 146: pairdb.coordinator.v1.UndoContent
-	(*UndoChangesResponse)(nil),             // 147: pairdb.coordinator.v1.UndoChangesResponse
+	(*QueryKeysRequest)(nil),                // 46: pairdb.coordinator.v1.QueryKeysRequest
+	(*QueryKeysResponse)(nil),               // 47: pairdb.coordinator.v1.QueryKeysResponse
+	(*IndexDefinition)(nil),                 // 48: pairdb.coordinator.v1.IndexDefinition
+	(*Index)(nil),                           // 49: pairdb.coordinator.v1.Index
+	(*IndexOnNode)(nil),                     // 50: pairdb.coordinator.v1.IndexOnNode
+	(*CreateIndexRequest)(nil),              // 51: pairdb.coordinator.v1.CreateIndexRequest
+	(*CreateIndexResponse)(nil),             // 52: pairdb.coordinator.v1.CreateIndexResponse
+	(*ListIndexesRequest)(nil),              // 53: pairdb.coordinator.v1.ListIndexesRequest
+	(*ListIndexesResponse)(nil),             // 54: pairdb.coordinator.v1.ListIndexesResponse
+	(*DeleteIndexRequest)(nil),              // 55: pairdb.coordinator.v1.DeleteIndexRequest
+	(*DeleteIndexResponse)(nil),             // 56: pairdb.coordinator.v1.DeleteIndexResponse
+	(*ScanKeysRequest)(nil),                 // 57: pairdb.coordinator.v1.ScanKeysRequest
+	(*ScannedValue)(nil),                    // 58: pairdb.coordinator.v1.ScannedValue
+	(*ScanKeysResponse)(nil),                // 59: pairdb.coordinator.v1.ScanKeysResponse
+	(*WatchKeysRequest)(nil),                // 60: pairdb.coordinator.v1.WatchKeysRequest
+	(*WatchKeysResponse)(nil),               // 61: pairdb.coordinator.v1.WatchKeysResponse
+	(*KeyChange)(nil),                       // 62: pairdb.coordinator.v1.KeyChange
+	(*CreateTenantRequest)(nil),             // 63: pairdb.coordinator.v1.CreateTenantRequest
+	(*CreateTenantResponse)(nil),            // 64: pairdb.coordinator.v1.CreateTenantResponse
+	(*UpdateReplicationFactorRequest)(nil),  // 65: pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	(*UpdateReplicationFactorResponse)(nil), // 66: pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	(*GetTenantRequest)(nil),                // 67: pairdb.coordinator.v1.GetTenantRequest
+	(*GetTenantResponse)(nil),               // 68: pairdb.coordinator.v1.GetTenantResponse
+	(*ListHotKeysRequest)(nil),              // 69: pairdb.coordinator.v1.ListHotKeysRequest
+	(*ListHotKeysResponse)(nil),             // 70: pairdb.coordinator.v1.ListHotKeysResponse
+	(*HotKey)(nil),                          // 71: pairdb.coordinator.v1.HotKey
+	(*ListTenantsRequest)(nil),              // 72: pairdb.coordinator.v1.ListTenantsRequest
+	(*ListTenantsResponse)(nil),             // 73: pairdb.coordinator.v1.ListTenantsResponse
+	(*DeleteTenantRequest)(nil),             // 74: pairdb.coordinator.v1.DeleteTenantRequest
+	(*DeleteTenantResponse)(nil),            // 75: pairdb.coordinator.v1.DeleteTenantResponse
+	(*RevokeTokensRequest)(nil),             // 76: pairdb.coordinator.v1.RevokeTokensRequest
+	(*RevokeTokensResponse)(nil),            // 77: pairdb.coordinator.v1.RevokeTokensResponse
+	(*ListRevocationsRequest)(nil),          // 78: pairdb.coordinator.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),         // 79: pairdb.coordinator.v1.ListRevocationsResponse
+	(*Revocation)(nil),                      // 80: pairdb.coordinator.v1.Revocation
+	(*TenantLimits)(nil),                    // 81: pairdb.coordinator.v1.TenantLimits
+	(*GetTenantLimitsRequest)(nil),          // 82: pairdb.coordinator.v1.GetTenantLimitsRequest
+	(*GetTenantLimitsResponse)(nil),         // 83: pairdb.coordinator.v1.GetTenantLimitsResponse
+	(*SetTenantLimitsRequest)(nil),          // 84: pairdb.coordinator.v1.SetTenantLimitsRequest
+	(*SetTenantLimitsResponse)(nil),         // 85: pairdb.coordinator.v1.SetTenantLimitsResponse
+	(*SetTenantRequest)(nil),                // 86: pairdb.coordinator.v1.SetTenantRequest
+	(*SetTenantResponse)(nil),               // 87: pairdb.coordinator.v1.SetTenantResponse
+	(*AddStorageNodeRequest)(nil),           // 88: pairdb.coordinator.v1.AddStorageNodeRequest
+	(*AddStorageNodeResponse)(nil),          // 89: pairdb.coordinator.v1.AddStorageNodeResponse
+	(*RemoveStorageNodeRequest)(nil),        // 90: pairdb.coordinator.v1.RemoveStorageNodeRequest
+	(*RemoveStorageNodeResponse)(nil),       // 91: pairdb.coordinator.v1.RemoveStorageNodeResponse
+	(*GetMigrationStatusRequest)(nil),       // 92: pairdb.coordinator.v1.GetMigrationStatusRequest
+	(*GetMigrationStatusResponse)(nil),      // 93: pairdb.coordinator.v1.GetMigrationStatusResponse
+	(*MigrationProgress)(nil),               // 94: pairdb.coordinator.v1.MigrationProgress
+	(*ListMigrationsRequest)(nil),           // 95: pairdb.coordinator.v1.ListMigrationsRequest
+	(*ListMigrationsResponse)(nil),          // 96: pairdb.coordinator.v1.ListMigrationsResponse
+	(*CancelMigrationRequest)(nil),          // 97: pairdb.coordinator.v1.CancelMigrationRequest
+	(*CancelMigrationResponse)(nil),         // 98: pairdb.coordinator.v1.CancelMigrationResponse
+	(*ListStorageNodesRequest)(nil),         // 99: pairdb.coordinator.v1.ListStorageNodesRequest
+	(*ListStorageNodesResponse)(nil),        // 100: pairdb.coordinator.v1.ListStorageNodesResponse
+	(*NodeAddress)(nil),                     // 101: pairdb.coordinator.v1.NodeAddress
+	(*RecoverMetadataRequest)(nil),          // 102: pairdb.coordinator.v1.RecoverMetadataRequest
+	(*RecoverMetadataResponse)(nil),         // 103: pairdb.coordinator.v1.RecoverMetadataResponse
+	(*AcceptOlderDisksRequest)(nil),         // 104: pairdb.coordinator.v1.AcceptOlderDisksRequest
+	(*AcceptOlderDisksResponse)(nil),        // 105: pairdb.coordinator.v1.AcceptOlderDisksResponse
+	(*StorageNodeInfo)(nil),                 // 106: pairdb.coordinator.v1.StorageNodeInfo
+	(*PlanNodeChangeRequest)(nil),           // 107: pairdb.coordinator.v1.PlanNodeChangeRequest
+	(*ApplyZonesRequest)(nil),               // 108: pairdb.coordinator.v1.ApplyZonesRequest
+	(*ApplyZonesResponse)(nil),              // 109: pairdb.coordinator.v1.ApplyZonesResponse
+	(*PlanNodeChangeResponse)(nil),          // 110: pairdb.coordinator.v1.PlanNodeChangeResponse
+	(*PlannedZone)(nil),                     // 111: pairdb.coordinator.v1.PlannedZone
+	(*PlannedMove)(nil),                     // 112: pairdb.coordinator.v1.PlannedMove
+	(*PlannedNode)(nil),                     // 113: pairdb.coordinator.v1.PlannedNode
+	(*CompactNodesRequest)(nil),             // 114: pairdb.coordinator.v1.CompactNodesRequest
+	(*CompactNodesResponse)(nil),            // 115: pairdb.coordinator.v1.CompactNodesResponse
+	(*RepairReplicasRequest)(nil),           // 116: pairdb.coordinator.v1.RepairReplicasRequest
+	(*RepairReplicasResponse)(nil),          // 117: pairdb.coordinator.v1.RepairReplicasResponse
+	(*GetStatusRequest)(nil),                // 118: pairdb.coordinator.v1.GetStatusRequest
+	(*Verdict)(nil),                         // 119: pairdb.coordinator.v1.Verdict
+	(*Finding)(nil),                         // 120: pairdb.coordinator.v1.Finding
+	(*GetStatusResponse)(nil),               // 121: pairdb.coordinator.v1.GetStatusResponse
+	(*StoreStatus)(nil),                     // 122: pairdb.coordinator.v1.StoreStatus
+	(*NodeStatus)(nil),                      // 123: pairdb.coordinator.v1.NodeStatus
+	(*ListCoordinatorsRequest)(nil),         // 124: pairdb.coordinator.v1.ListCoordinatorsRequest
+	(*ListCoordinatorsResponse)(nil),        // 125: pairdb.coordinator.v1.ListCoordinatorsResponse
+	(*CoordinatorInfo)(nil),                 // 126: pairdb.coordinator.v1.CoordinatorInfo
+	(*GetUpgradeStatusRequest)(nil),         // 127: pairdb.coordinator.v1.GetUpgradeStatusRequest
+	(*GetUpgradeStatusResponse)(nil),        // 128: pairdb.coordinator.v1.GetUpgradeStatusResponse
+	(*ProcessBuild)(nil),                    // 129: pairdb.coordinator.v1.ProcessBuild
+	(*FinishUpgradeRequest)(nil),            // 130: pairdb.coordinator.v1.FinishUpgradeRequest
+	(*FinishUpgradeResponse)(nil),           // 131: pairdb.coordinator.v1.FinishUpgradeResponse
+	(*SwitchIdempotencyStoreRequest)(nil),   // 132: pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	(*SwitchIdempotencyStoreResponse)(nil),  // 133: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	(*IdempotencyStores)(nil),               // 134: pairdb.coordinator.v1.IdempotencyStores
+	(*ExplainRequest)(nil),                  // 135: pairdb.coordinator.v1.ExplainRequest
+	(*ExplainResponse)(nil),                 // 136: pairdb.coordinator.v1.ExplainResponse
+	(*ExplainedLock)(nil),                   // 137: pairdb.coordinator.v1.ExplainedLock
+	(*ExplainedReplica)(nil),                // 138: pairdb.coordinator.v1.ExplainedReplica
+	(*ExplainedLevel)(nil),                  // 139: pairdb.coordinator.v1.ExplainedLevel
+	(*Trace)(nil),                           // 140: pairdb.coordinator.v1.Trace
+	(*TraceStep)(nil),                       // 141: pairdb.coordinator.v1.TraceStep
+	(*StoredVersion)(nil),                   // 142: pairdb.coordinator.v1.StoredVersion
+	(*BeginBackupRequest)(nil),              // 143: pairdb.coordinator.v1.BeginBackupRequest
+	(*BeginBackupResponse)(nil),             // 144: pairdb.coordinator.v1.BeginBackupResponse
+	(*BackupChanges)(nil),                   // 145: pairdb.coordinator.v1.BackupChanges
+	(*EndBackupRequest)(nil),                // 146: pairdb.coordinator.v1.EndBackupRequest
+	(*EndBackupResponse)(nil),               // 147: pairdb.coordinator.v1.EndBackupResponse
+	(*TransactionVerdict)(nil),              // 148: pairdb.coordinator.v1.TransactionVerdict
+	(*RecordBackupRequest)(nil),             // 149: pairdb.coordinator.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),            // 150: pairdb.coordinator.v1.RecordBackupResponse
+	(*ExportVersionsRequest)(nil),           // 151: pairdb.coordinator.v1.ExportVersionsRequest
+	(*ExportVersionsResponse)(nil),          // 152: pairdb.coordinator.v1.ExportVersionsResponse
+	(*ImportVersionsRequest)(nil),           // 153: pairdb.coordinator.v1.ImportVersionsRequest
+	(*ImportVersionsResponse)(nil),          // 154: pairdb.coordinator.v1.ImportVersionsResponse
+	(*UndoChange)(nil),                      // 155: pairdb.coordinator.v1.UndoChange
+	(*UndoChangesRequest)(nil),              // 156: pairdb.coordinator.v1.UndoChangesRequest
+	(*UndoContent)(nil),                     // 157: pairdb.coordinator.v1.UndoContent
+	(*UndoChangesResponse)(nil),             // 158: pairdb.coordinator.v1.UndoChangesResponse
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	3,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -12413,170 +13224,188 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	1,   // 18: pairdb.coordinator.v1.PipelineOperation.kind:type_name -> pairdb.coordinator.v1.PipelineOperation.Kind
 	5,   // 19: pairdb.coordinator.v1.PipelineOperation.condition:type_name -> pairdb.coordinator.v1.Condition
 	43,  // 20: pairdb.coordinator.v1.PipelineOperation.list:type_name -> pairdb.coordinator.v1.ListKeysRequest
-	35,  // 21: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
-	31,  // 22: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	4,   // 23: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	129, // 24: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
-	45,  // 25: pairdb.coordinator.v1.PipelineAnswer.page:type_name -> pairdb.coordinator.v1.ListKeysResponse
-	37,  // 26: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
-	5,   // 27: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
-	39,  // 28: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
-	31,  // 29: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	8,   // 30: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
-	42,  // 31: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
-	31,  // 32: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	10,  // 33: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
-	47,  // 34: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	44,  // 35: pairdb.coordinator.v1.ListKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
-	47,  // 36: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	44,  // 37: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
-	51,  // 38: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
-	70,  // 39: pairdb.coordinator.v1.GetTenantResponse.limits:type_name -> pairdb.coordinator.v1.TenantLimits
-	60,  // 40: pairdb.coordinator.v1.ListHotKeysResponse.keys:type_name -> pairdb.coordinator.v1.HotKey
-	57,  // 41: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
-	69,  // 42: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
-	70,  // 43: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	70,  // 44: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	70,  // 45: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	70,  // 46: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	83,  // 47: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
-	82,  // 48: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	95,  // 49: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	90,  // 50: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	112, // 51: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	77,  // 52: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	79,  // 53: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	101, // 54: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	102, // 55: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	100, // 56: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
-	109, // 57: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
-	108, // 58: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
-	112, // 59: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	111, // 60: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	123, // 61: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	95,  // 62: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	115, // 63: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	118, // 64: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
-	123, // 65: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	127, // 66: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	128, // 67: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	126, // 68: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
-	130, // 69: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	134, // 70: pairdb.coordinator.v1.BeginBackupResponse.changes:type_name -> pairdb.coordinator.v1.BackupChanges
-	137, // 71: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	131, // 72: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	137, // 73: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	131, // 74: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	144, // 75: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
-	2,   // 76: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
-	146, // 77: pairdb.coordinator.v1.UndoChangesResponse.contents:type_name -> pairdb.coordinator.v1.UndoContent
-	7,   // 78: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	9,   // 79: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	11,  // 80: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	13,  // 81: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	15,  // 82: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
-	22,  // 83: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	24,  // 84: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	26,  // 85: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	29,  // 86: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	29,  // 87: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	32,  // 88: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	36,  // 89: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	40,  // 90: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	43,  // 91: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	58,  // 92: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
-	46,  // 93: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	49,  // 94: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	52,  // 95: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	54,  // 96: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	56,  // 97: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	61,  // 98: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	63,  // 99: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	65,  // 100: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
-	67,  // 101: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
-	71,  // 102: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	73,  // 103: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	75,  // 104: pairdb.coordinator.v1.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
-	77,  // 105: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	79,  // 106: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	88,  // 107: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	93,  // 108: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	91,  // 109: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	81,  // 110: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	84,  // 111: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	86,  // 112: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	97,  // 113: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	96,  // 114: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	105, // 115: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	103, // 116: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
-	107, // 117: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	113, // 118: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	116, // 119: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	119, // 120: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	121, // 121: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	124, // 122: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	132, // 123: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	135, // 124: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	138, // 125: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	140, // 126: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	142, // 127: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	145, // 128: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
-	8,   // 129: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	10,  // 130: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	12,  // 131: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	14,  // 132: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	20,  // 133: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	23,  // 134: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	25,  // 135: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	27,  // 136: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	30,  // 137: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	30,  // 138: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	34,  // 139: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	38,  // 140: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	41,  // 141: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	45,  // 142: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	59,  // 143: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	48,  // 144: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	50,  // 145: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	53,  // 146: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	55,  // 147: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	57,  // 148: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	62,  // 149: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	64,  // 150: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	66,  // 151: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	68,  // 152: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	72,  // 153: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	74,  // 154: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	76,  // 155: pairdb.coordinator.v1.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
-	78,  // 156: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	80,  // 157: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	89,  // 158: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	94,  // 159: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	92,  // 160: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	82,  // 161: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	85,  // 162: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	87,  // 163: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	98,  // 164: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	99,  // 165: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	106, // 166: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	104, // 167: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
-	110, // 168: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	114, // 169: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	117, // 170: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	120, // 171: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	122, // 172: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	125, // 173: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	133, // 174: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	136, // 175: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	139, // 176: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	141, // 177: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	143, // 178: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	147, // 179: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
-	129, // [129:180] is the sub-list for method output_type
-	78,  // [78:129] is the sub-list for method input_type
-	78,  // [78:78] is the sub-list for extension type_name
-	78,  // [78:78] is the sub-list for extension extendee
-	0,   // [0:78] is the sub-list for field type_name
+	46,  // 21: pairdb.coordinator.v1.PipelineOperation.query:type_name -> pairdb.coordinator.v1.QueryKeysRequest
+	35,  // 22: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
+	31,  // 23: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	4,   // 24: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	140, // 25: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	45,  // 26: pairdb.coordinator.v1.PipelineAnswer.page:type_name -> pairdb.coordinator.v1.ListKeysResponse
+	47,  // 27: pairdb.coordinator.v1.PipelineAnswer.matches:type_name -> pairdb.coordinator.v1.QueryKeysResponse
+	37,  // 28: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
+	5,   // 29: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
+	39,  // 30: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
+	31,  // 31: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	8,   // 32: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
+	42,  // 33: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
+	31,  // 34: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	10,  // 35: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
+	58,  // 36: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 37: pairdb.coordinator.v1.ListKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	58,  // 38: pairdb.coordinator.v1.QueryKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 39: pairdb.coordinator.v1.QueryKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	50,  // 40: pairdb.coordinator.v1.Index.nodes:type_name -> pairdb.coordinator.v1.IndexOnNode
+	48,  // 41: pairdb.coordinator.v1.CreateIndexRequest.index:type_name -> pairdb.coordinator.v1.IndexDefinition
+	49,  // 42: pairdb.coordinator.v1.CreateIndexResponse.index:type_name -> pairdb.coordinator.v1.Index
+	49,  // 43: pairdb.coordinator.v1.ListIndexesResponse.indexes:type_name -> pairdb.coordinator.v1.Index
+	48,  // 44: pairdb.coordinator.v1.DeleteIndexRequest.index:type_name -> pairdb.coordinator.v1.IndexDefinition
+	58,  // 45: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 46: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	62,  // 47: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
+	81,  // 48: pairdb.coordinator.v1.GetTenantResponse.limits:type_name -> pairdb.coordinator.v1.TenantLimits
+	71,  // 49: pairdb.coordinator.v1.ListHotKeysResponse.keys:type_name -> pairdb.coordinator.v1.HotKey
+	68,  // 50: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
+	80,  // 51: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
+	81,  // 52: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	81,  // 53: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	81,  // 54: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	81,  // 55: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	94,  // 56: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
+	93,  // 57: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	106, // 58: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	101, // 59: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	123, // 60: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	88,  // 61: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	90,  // 62: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	112, // 63: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	113, // 64: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	111, // 65: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
+	120, // 66: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
+	119, // 67: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
+	123, // 68: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	122, // 69: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	134, // 70: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	106, // 71: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	126, // 72: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	129, // 73: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
+	134, // 74: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	138, // 75: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	139, // 76: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	137, // 77: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	141, // 78: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	145, // 79: pairdb.coordinator.v1.BeginBackupResponse.changes:type_name -> pairdb.coordinator.v1.BackupChanges
+	48,  // 80: pairdb.coordinator.v1.BeginBackupResponse.indexes:type_name -> pairdb.coordinator.v1.IndexDefinition
+	148, // 81: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	142, // 82: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	148, // 83: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	142, // 84: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	155, // 85: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
+	2,   // 86: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
+	157, // 87: pairdb.coordinator.v1.UndoChangesResponse.contents:type_name -> pairdb.coordinator.v1.UndoContent
+	7,   // 88: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	9,   // 89: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	11,  // 90: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	13,  // 91: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	15,  // 92: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	22,  // 93: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	24,  // 94: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	26,  // 95: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	29,  // 96: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	29,  // 97: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	32,  // 98: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	36,  // 99: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	40,  // 100: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	43,  // 101: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	46,  // 102: pairdb.coordinator.v1.CoordinatorService.QueryKeys:input_type -> pairdb.coordinator.v1.QueryKeysRequest
+	69,  // 103: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
+	57,  // 104: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	60,  // 105: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	63,  // 106: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	65,  // 107: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	67,  // 108: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	72,  // 109: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	74,  // 110: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	76,  // 111: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
+	78,  // 112: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
+	82,  // 113: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	84,  // 114: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	86,  // 115: pairdb.coordinator.v1.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
+	51,  // 116: pairdb.coordinator.v1.CoordinatorService.CreateIndex:input_type -> pairdb.coordinator.v1.CreateIndexRequest
+	53,  // 117: pairdb.coordinator.v1.CoordinatorService.ListIndexes:input_type -> pairdb.coordinator.v1.ListIndexesRequest
+	55,  // 118: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:input_type -> pairdb.coordinator.v1.DeleteIndexRequest
+	88,  // 119: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	90,  // 120: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	99,  // 121: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	104, // 122: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	102, // 123: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	92,  // 124: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	95,  // 125: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	97,  // 126: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	108, // 127: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	107, // 128: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	116, // 129: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	114, // 130: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	118, // 131: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	124, // 132: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	127, // 133: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	130, // 134: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	132, // 135: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	135, // 136: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	143, // 137: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	146, // 138: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	149, // 139: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	151, // 140: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	153, // 141: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	156, // 142: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
+	8,   // 143: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	10,  // 144: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	12,  // 145: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	14,  // 146: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	20,  // 147: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	23,  // 148: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	25,  // 149: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	27,  // 150: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	30,  // 151: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	30,  // 152: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	34,  // 153: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	38,  // 154: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	41,  // 155: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	45,  // 156: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	47,  // 157: pairdb.coordinator.v1.CoordinatorService.QueryKeys:output_type -> pairdb.coordinator.v1.QueryKeysResponse
+	70,  // 158: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	59,  // 159: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	61,  // 160: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	64,  // 161: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	66,  // 162: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	68,  // 163: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	73,  // 164: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	75,  // 165: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	77,  // 166: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	79,  // 167: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	83,  // 168: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	85,  // 169: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	87,  // 170: pairdb.coordinator.v1.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
+	52,  // 171: pairdb.coordinator.v1.CoordinatorService.CreateIndex:output_type -> pairdb.coordinator.v1.CreateIndexResponse
+	54,  // 172: pairdb.coordinator.v1.CoordinatorService.ListIndexes:output_type -> pairdb.coordinator.v1.ListIndexesResponse
+	56,  // 173: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:output_type -> pairdb.coordinator.v1.DeleteIndexResponse
+	89,  // 174: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	91,  // 175: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	100, // 176: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	105, // 177: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	103, // 178: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	93,  // 179: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	96,  // 180: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	98,  // 181: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	109, // 182: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	110, // 183: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	117, // 184: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	115, // 185: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	121, // 186: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	125, // 187: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	128, // 188: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	131, // 189: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	133, // 190: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	136, // 191: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	144, // 192: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	147, // 193: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	150, // 194: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	152, // 195: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	154, // 196: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	158, // 197: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
+	143, // [143:198] is the sub-list for method output_type
+	88,  // [88:143] is the sub-list for method input_type
+	88,  // [88:88] is the sub-list for extension type_name
+	88,  // [88:88] is the sub-list for extension extendee
+	0,   // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -12599,18 +13428,18 @@ func file_coordinatorpb_coordinator_proto_init() {
 	file_coordinatorpb_coordinator_proto_msgTypes[16].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[28].OneofWrappers = []any{}
 	file_coordinatorpb_coordinator_proto_msgTypes[30].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[54].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[69].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[70].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[72].OneofWrappers = []any{}
-	file_coordinatorpb_coordinator_proto_msgTypes[109].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[65].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[80].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[81].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[83].OneofWrappers = []any{}
+	file_coordinatorpb_coordinator_proto_msgTypes[120].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   145,
+			NumMessages:   156,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

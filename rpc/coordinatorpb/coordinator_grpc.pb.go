@@ -45,6 +45,7 @@ const (
 	CoordinatorService_BatchWrite_FullMethodName              = "/pairdb.coordinator.v1.CoordinatorService/BatchWrite"
 	CoordinatorService_BatchRead_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/BatchRead"
 	CoordinatorService_ListKeys_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/ListKeys"
+	CoordinatorService_QueryKeys_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/QueryKeys"
 	CoordinatorService_ListHotKeys_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/ListHotKeys"
 	CoordinatorService_ScanKeys_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/ScanKeys"
 	CoordinatorService_WatchKeys_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/WatchKeys"
@@ -58,6 +59,9 @@ const (
 	CoordinatorService_GetTenantLimits_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/GetTenantLimits"
 	CoordinatorService_SetTenantLimits_FullMethodName         = "/pairdb.coordinator.v1.CoordinatorService/SetTenantLimits"
 	CoordinatorService_SetTenant_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/SetTenant"
+	CoordinatorService_CreateIndex_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/CreateIndex"
+	CoordinatorService_ListIndexes_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/ListIndexes"
+	CoordinatorService_DeleteIndex_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/DeleteIndex"
 	CoordinatorService_AddStorageNode_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/AddStorageNode"
 	CoordinatorService_RemoveStorageNode_FullMethodName       = "/pairdb.coordinator.v1.CoordinatorService/RemoveStorageNode"
 	CoordinatorService_ListStorageNodes_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/ListStorageNodes"
@@ -139,6 +143,9 @@ type CoordinatorServiceClient interface {
 	BatchRead(ctx context.Context, in *BatchReadRequest, opts ...grpc.CallOption) (*BatchReadResponse, error)
 	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(ctx context.Context, in *ListKeysRequest, opts ...grpc.CallOption) (*ListKeysResponse, error)
+	// QueryKeys returns a page of the keys whose JSON values meet some conditions. It fails with INDEX_NOT_FOUND if no
+	// index fits, and with INDEX_BUILDING while too few storage nodes have built that index.
+	QueryKeys(ctx context.Context, in *QueryKeysRequest, opts ...grpc.CallOption) (*QueryKeysResponse, error)
 	// ListHotKeys estimates from a sample which keys of a tenant this coordinator has recently served most often.
 	ListHotKeys(ctx context.Context, in *ListHotKeysRequest, opts ...grpc.CallOption) (*ListHotKeysResponse, error)
 	// ScanKeys lists all of a tenant's keys, in the order of their bytes. If the
@@ -171,6 +178,12 @@ type CoordinatorServiceClient interface {
 	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
 	// only after the write timeout, when the writes in progress have ended.
 	SetTenant(ctx context.Context, in *SetTenantRequest, opts ...grpc.CallOption) (*SetTenantResponse, error)
+	// CreateIndex defines an index, unless it exists. Call ListIndexes, or repeat the call, until the index is usable.
+	CreateIndex(ctx context.Context, in *CreateIndexRequest, opts ...grpc.CallOption) (*CreateIndexResponse, error)
+	// ListIndexes lists the indexes, oldest first, with the progress of each storage node.
+	ListIndexes(ctx context.Context, in *ListIndexesRequest, opts ...grpc.CallOption) (*ListIndexesResponse, error)
+	// DeleteIndex removes an index, or fails with INDEX_NOT_FOUND.
+	DeleteIndex(ctx context.Context, in *DeleteIndexRequest, opts ...grpc.CallOption) (*DeleteIndexResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(ctx context.Context, in *AddStorageNodeRequest, opts ...grpc.CallOption) (*AddStorageNodeResponse, error)
 	// RemoveStorageNode removes a storage node.
@@ -402,6 +415,16 @@ func (c *coordinatorServiceClient) ListKeys(ctx context.Context, in *ListKeysReq
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) QueryKeys(ctx context.Context, in *QueryKeysRequest, opts ...grpc.CallOption) (*QueryKeysResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(QueryKeysResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_QueryKeys_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) ListHotKeys(ctx context.Context, in *ListHotKeysRequest, opts ...grpc.CallOption) (*ListHotKeysResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListHotKeysResponse)
@@ -544,6 +567,36 @@ func (c *coordinatorServiceClient) SetTenant(ctx context.Context, in *SetTenantR
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetTenantResponse)
 	err := c.cc.Invoke(ctx, CoordinatorService_SetTenant_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) CreateIndex(ctx context.Context, in *CreateIndexRequest, opts ...grpc.CallOption) (*CreateIndexResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CreateIndexResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_CreateIndex_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) ListIndexes(ctx context.Context, in *ListIndexesRequest, opts ...grpc.CallOption) (*ListIndexesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListIndexesResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_ListIndexes_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *coordinatorServiceClient) DeleteIndex(ctx context.Context, in *DeleteIndexRequest, opts ...grpc.CallOption) (*DeleteIndexResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteIndexResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_DeleteIndex_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -872,6 +925,9 @@ type CoordinatorServiceServer interface {
 	BatchRead(context.Context, *BatchReadRequest) (*BatchReadResponse, error)
 	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(context.Context, *ListKeysRequest) (*ListKeysResponse, error)
+	// QueryKeys returns a page of the keys whose JSON values meet some conditions. It fails with INDEX_NOT_FOUND if no
+	// index fits, and with INDEX_BUILDING while too few storage nodes have built that index.
+	QueryKeys(context.Context, *QueryKeysRequest) (*QueryKeysResponse, error)
 	// ListHotKeys estimates from a sample which keys of a tenant this coordinator has recently served most often.
 	ListHotKeys(context.Context, *ListHotKeysRequest) (*ListHotKeysResponse, error)
 	// ScanKeys lists all of a tenant's keys, in the order of their bytes. If the
@@ -904,6 +960,12 @@ type CoordinatorServiceServer interface {
 	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
 	// only after the write timeout, when the writes in progress have ended.
 	SetTenant(context.Context, *SetTenantRequest) (*SetTenantResponse, error)
+	// CreateIndex defines an index, unless it exists. Call ListIndexes, or repeat the call, until the index is usable.
+	CreateIndex(context.Context, *CreateIndexRequest) (*CreateIndexResponse, error)
+	// ListIndexes lists the indexes, oldest first, with the progress of each storage node.
+	ListIndexes(context.Context, *ListIndexesRequest) (*ListIndexesResponse, error)
+	// DeleteIndex removes an index, or fails with INDEX_NOT_FOUND.
+	DeleteIndex(context.Context, *DeleteIndexRequest) (*DeleteIndexResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(context.Context, *AddStorageNodeRequest) (*AddStorageNodeResponse, error)
 	// RemoveStorageNode removes a storage node.
@@ -1024,6 +1086,9 @@ func (UnimplementedCoordinatorServiceServer) BatchRead(context.Context, *BatchRe
 func (UnimplementedCoordinatorServiceServer) ListKeys(context.Context, *ListKeysRequest) (*ListKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListKeys not implemented")
 }
+func (UnimplementedCoordinatorServiceServer) QueryKeys(context.Context, *QueryKeysRequest) (*QueryKeysResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method QueryKeys not implemented")
+}
 func (UnimplementedCoordinatorServiceServer) ListHotKeys(context.Context, *ListHotKeysRequest) (*ListHotKeysResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListHotKeys not implemented")
 }
@@ -1062,6 +1127,15 @@ func (UnimplementedCoordinatorServiceServer) SetTenantLimits(context.Context, *S
 }
 func (UnimplementedCoordinatorServiceServer) SetTenant(context.Context, *SetTenantRequest) (*SetTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetTenant not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) CreateIndex(context.Context, *CreateIndexRequest) (*CreateIndexResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CreateIndex not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) ListIndexes(context.Context, *ListIndexesRequest) (*ListIndexesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListIndexes not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) DeleteIndex(context.Context, *DeleteIndexRequest) (*DeleteIndexResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteIndex not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) AddStorageNode(context.Context, *AddStorageNodeRequest) (*AddStorageNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddStorageNode not implemented")
@@ -1389,6 +1463,24 @@ func _CoordinatorService_ListKeys_Handler(srv interface{}, ctx context.Context, 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_QueryKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(QueryKeysRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).QueryKeys(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_QueryKeys_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).QueryKeys(ctx, req.(*QueryKeysRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_ListHotKeys_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListHotKeysRequest)
 	if err := dec(in); err != nil {
@@ -1605,6 +1697,60 @@ func _CoordinatorService_SetTenant_Handler(srv interface{}, ctx context.Context,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(CoordinatorServiceServer).SetTenant(ctx, req.(*SetTenantRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_CreateIndex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CreateIndexRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).CreateIndex(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_CreateIndex_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).CreateIndex(ctx, req.(*CreateIndexRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_ListIndexes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListIndexesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).ListIndexes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_ListIndexes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).ListIndexes(ctx, req.(*ListIndexesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _CoordinatorService_DeleteIndex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteIndexRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).DeleteIndex(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_DeleteIndex_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).DeleteIndex(ctx, req.(*DeleteIndexRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -2076,6 +2222,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _CoordinatorService_ListKeys_Handler,
 		},
 		{
+			MethodName: "QueryKeys",
+			Handler:    _CoordinatorService_QueryKeys_Handler,
+		},
+		{
 			MethodName: "ListHotKeys",
 			Handler:    _CoordinatorService_ListHotKeys_Handler,
 		},
@@ -2118,6 +2268,18 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetTenant",
 			Handler:    _CoordinatorService_SetTenant_Handler,
+		},
+		{
+			MethodName: "CreateIndex",
+			Handler:    _CoordinatorService_CreateIndex_Handler,
+		},
+		{
+			MethodName: "ListIndexes",
+			Handler:    _CoordinatorService_ListIndexes_Handler,
+		},
+		{
+			MethodName: "DeleteIndex",
+			Handler:    _CoordinatorService_DeleteIndex_Handler,
 		},
 		{
 			MethodName: "AddStorageNode",

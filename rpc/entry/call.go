@@ -31,6 +31,7 @@ type Call struct {
 	Reason   string        // Reason names the error for clients, and is empty after a success.
 	Err      error         // Err is the full error, which clients must not see.
 	Took     time.Duration // Took is the time until the response, or until the first part of a streamed response.
+	Query    *QueryReport  // Query is nil unless the engine has run a query.
 
 	Caller *Caller // The protocol sets Caller before Serve if the connection is already authenticated.
 	Began  time.Time
@@ -42,6 +43,12 @@ type Call struct {
 	accessAudited bool   // accessAudited is set once AuditAccess has succeeded.
 	endAudited    bool   // endAudited is set if auditResponse has written the entry for the end of the request.
 	writeLogged   bool   // writeLogged is set once an operation has passed the result to Options.Writes.
+}
+
+// QueryReport is what the log says of a query. It has no value.
+type QueryReport struct {
+	Index *coord.Index // Index is nil in a scan.
+	coord.QueryCost
 }
 
 // callContext carries a Call and its guard. Unlike context.WithValue, it can be a part of the Call.

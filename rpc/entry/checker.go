@@ -15,6 +15,7 @@ import (
 type Checker struct {
 	opts    *Options
 	limiter *limit.Limiter
+	indexes func() []coord.Index // indexes may be nil.
 }
 
 // write validates a write or delete, and converts it to a coord.WriteRequest. The timeout counts from the time began.

@@ -21,6 +21,10 @@ type Engine struct {
 	Records      TenantRecords // Records may be nil. The Gate then notices a changed tenant only in a request.
 	// Keys returns a page of a tenant's keys.
 	Keys func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
+	// Query returns a page of the keys whose values meet some conditions.
+	Query func(context.Context, coord.QueryRequest) (coord.QueryPage, error)
+	// Indexes returns the definitions of the secondary indexes. It never waits, and may be nil.
+	Indexes func() []coord.Index
 	// Watch passes changed keys to send until ctx ends.
 	Watch func(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
 	// Follow returns a token if one of a request's keys is contended, and otherwise "". Requests with the same token

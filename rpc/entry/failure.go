@@ -90,6 +90,8 @@ var errorClasses = [...]errorClass{
 	{coord.ErrMigrationConflict, FailedPrecondition, "MIGRATION_CONFLICT", ""},
 	{coord.ErrUpgradeBlocked, FailedPrecondition, "UPGRADE_BLOCKED", ""},
 	{coord.ErrUpgradeUnfinished, FailedPrecondition, "UPGRADE_UNFINISHED", ""},
+	{coord.ErrIndexNotFound, FailedPrecondition, "INDEX_NOT_FOUND", ""},
+	{coord.ErrIndexBuilding, Unavailable, "INDEX_BUILDING", ""},
 	{coord.ErrNotInSnapshot, FailedPrecondition, "QUORUM_NOT_REACHED", ""},
 	{coord.ErrSnapshotLost, FailedPrecondition, "SNAPSHOT_LOST", ""},
 	{coord.ErrIdempotencyConflict, AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},

@@ -140,7 +140,7 @@ func New(opts Options) (*Gate, error) {
 
 	g := &Gate{opts: opts, Traffic: newTraffic(opts.Starting)}
 	g.limiter = g.newLimiter()
-	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter}
+	g.Checker = &Checker{opts: &g.opts, limiter: g.limiter, indexes: g.indexes}
 	g.addParts()
 	g.audit = audit{report: opts.Audit, needsTokens: g.NeedsTokens(), recent: map[auditKey]*recentEntry{}}
 	g.blockingPool.New = func() any { return &blockingOperation{done: make(chan struct{}, 1)} }

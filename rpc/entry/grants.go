@@ -159,6 +159,16 @@ func (s scope) list(ctx context.Context, e *Engine, r coord.KeysRequest) (coord.
 	return page, err
 }
 
+// query returns a page of a query whose prefix lies within one grant. Nothing in the page depends on other keys.
+func (s scope) query(ctx context.Context, e *Engine, r coord.QueryRequest) (coord.QueryPage, error) {
+	if err := s.permit(ofKeys, r.Prefix, false); err != nil {
+		return coord.QueryPage{}, err
+	}
+	page, err := e.Query(ctx, r)
+	CallOf(ctx).Query = &QueryReport{Index: page.Index, QueryCost: page.Cost}
+	return page, err
+}
+
 var errCrowdedToken = fmt.Errorf("%w: too many names have the same hash; list in the order of names",
 	coord.ErrInvalidRequest)
 

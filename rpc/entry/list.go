@@ -16,19 +16,23 @@ import (
 // Listing is a client's request for a short page of keys, not yet validated.
 type Listing struct {
 	listing.Range
-	PageSize    int32
+	PageSize int32
+	Query    *listing.Query // Query, unless nil, takes the place of PageSize, and of all of Range but its Tenant.
+
 	Timeout     time.Duration // A Timeout above 0 can shorten the timeout in Options.
 	Traceparent string        // Traceparent is the request's W3C trace context, or empty.
 
-	// The Gate sets Page and NextToken as listing.Lister.ShortPage returns them, if the operation succeeds.
-	Page      coord.KeysPage
-	NextToken string
+	// The Gate sets Page if the operation succeeds. Without a Query, it has only KeysPage and NextToken.
+	Page listing.Matches
 }
 
 // StartListing starts a listing like StartWrite, but never blocks. If the page is too large to share a response with
 // others, the operation has Omitted set instead of a page.
 func (g *Gate) StartListing(ctx context.Context, o *Operation, l *Listing, w Waiter) {
 	o.Method = ListKeys
+	if l.Query != nil {
+		o.Method = QueryKeys
+	}
 	if err := check.Tenant(l.Tenant); err != nil {
 		g.Reject(o, &KeyRequest{Tenant: l.Tenant}, err, w)
 		return
@@ -58,10 +62,16 @@ func (o *Operation) list(l *Listing) (err error) {
 	}
 
 	// The engine may keep the context for late replies, when the Operation already serves another caller.
-	call := &Call{Method: ListKeys, Caller: o.Caller}
+	call := &Call{Method: o.Method, Caller: o.Caller}
 	call.ctx = call.newContext(ctx)
-	page, next, err := g.Listings.ShortPage(&call.ctx, l.Range, l.PageSize)
-	bytes := listing.Bytes(&page)
+	var page listing.Matches
+	if l.Query != nil {
+		page, err = g.Listings.ShortMatches(&call.ctx, l.Query)
+		o.Query = call.Query
+	} else {
+		page.KeysPage, page.NextToken, err = g.Listings.ShortPage(&call.ctx, l.Range, l.PageSize)
+	}
+	bytes := listing.Bytes(&page.KeysPage)
 	o.Omitted = errors.Is(err, listing.ErrNotShort) || bytes > stream.PageBytes
 	if o.Omitted {
 		return nil
@@ -75,6 +85,5 @@ func (o *Operation) list(l *Listing) (err error) {
 		return limit.ErrNoMemory
 	}
 	l.Page = page
-	l.NextToken = next
 	return nil
 }

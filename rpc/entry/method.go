@@ -52,6 +52,9 @@ var (
 // ListKeys is the method of a request for one page of keys.
 var ListKeys = &Method{Name: "ListKeys", Operation: OperationRead, access: accessTenant, readOnly: true}
 
+// QueryKeys is the method of a request for one page of a query.
+var QueryKeys = &Method{Name: "QueryKeys", Operation: OperationRead, access: accessTenant, readOnly: true}
+
 // Transact is the method of all transactions, including read-only transactions.
 var Transact = &Method{Name: "Transact", Operation: OperationWrite, access: accessTenant, ownDeadlines: true}
 
@@ -80,7 +83,7 @@ var (
 var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
-		ListKeys, BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
+		ListKeys, QueryKeys, BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
 		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true},
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
@@ -97,10 +100,10 @@ var methods = slices.Concat(
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(
 		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
 		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "FinishUpgrade",
-		"SwitchIdempotencyStore", "RevokeTokens", "SetTenant"),
+		"SwitchIdempotencyStore", "RevokeTokens", "SetTenant", "CreateIndex", "DeleteIndex"),
 	readsMetadata(accessAdmin, nil).named("ListRevocations", "PlanNodeChange"),
 	readsMetadata(accessTenantOrAdmin, observerRoles).named("GetTenant", "GetTenantLimits"),
-	readsMetadata(accessAdmin, observerRoles).named("ListTenants", "GetStatus"),
+	readsMetadata(accessAdmin, observerRoles).named("ListTenants", "GetStatus", "ListIndexes"),
 	readsMetadata(accessAdmin, monitorRoles).named(
 		"ListStorageNodes", "GetMigrationStatus", "ListMigrations", "GetUpgradeStatus", "ListCoordinators"),
 	readsMetadata(accessAdmin, backupRoles).named("BeginBackup", "EndBackup"),

@@ -28,6 +28,9 @@ func (g *Gate) newLister() *listing.Lister {
 		List: func(ctx context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 			return g.Checker.scopeOf(ctx, r.Tenant).list(ctx, g.engine(), r)
 		},
+		Query: func(ctx context.Context, r coord.QueryRequest) (coord.QueryPage, error) {
+			return g.Checker.scopeOf(ctx, r.Tenant).query(ctx, g.engine(), r)
+		},
 		Read: func(ctx context.Context, tenant, key string) (coord.ReadResult, error) {
 			return g.Read(ctx, &KeyRequest{Tenant: tenant, Key: key, Consistency: coord.Quorum.String()})
 		},
@@ -142,4 +145,12 @@ func (g *Gate) updateInternal(ctx context.Context, u coord.UpdateRequest, renewa
 	g.startUpdate(ctx, &b.Operation, r, u, "", b, check.Tenant(u.Tenant))
 	err := b.wait()
 	return coord.UpdateResult{Response: b.Response, Change: b.Write.Change}, err
+}
+
+// indexes returns the definitions of the secondary indexes.
+func (g *Gate) indexes() []coord.Index {
+	if e := g.engine(); e != nil && e.Indexes != nil {
+		return e.Indexes()
+	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
+	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -44,6 +45,46 @@ func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Ne
 		need[valuePart] += int64(keyBytes + len(next.Value))
 	}
 	return need
+}
+
+// growthWithEntries is growth, with the key's entries in secondary indexes. A short array can have hundreds, so
+// without them a tenant at its quota could grow by overwrites of equal size.
+func (c *Checker) growthWithEntries(tenant, key string, found *coord.State, next *coord.Mutation) limit.Need {
+	need := growth(key, found, next)
+	if next.Kind == coord.MutationNone {
+		return need
+	}
+	if found.Exists && found.Type == coord.TypeString {
+		need[limit.Data] -= c.entryBytes(tenant, key, found.Value)
+	}
+	if next.Kind == coord.MutationSet && next.Type == coord.TypeString {
+		need[limit.Data] += c.entryBytes(tenant, key, next.Value)
+	}
+	return need
+}
+
+// maxParsedValue is the size up to which a coordinator counts a value's entries, on a goroutine that tenants may
+// share. A larger value outweighs its entries in any index, so it is enough that the nodes count them afterwards.
+const maxParsedValue = term.MaxEntriesBytes
+
+// entryBytes returns the size of a value's entries, or 0 if the tenant has no quota.
+func (c *Checker) entryBytes(tenant, key string, value []byte) (sum int64) {
+	if c.indexes == nil || len(value) == 0 || len(value) > maxParsedValue {
+		return 0
+	}
+	var covering []*coord.Index
+	for all, i := c.indexes(), 0; i < len(all); i++ {
+		if term.Covers(&all[i], tenant, key) {
+			covering = append(covering, &all[i])
+		}
+	}
+	if len(covering) == 0 || !c.limiter.MayHaveQuota(tenant) {
+		return 0
+	}
+	for _, entries := range new(term.Document).EntriesIn(covering, key, value) {
+		sum += entries.Bytes(key)
+	}
+	return sum
 }
 
 // leaseValueGrows reports whether a change makes the value longer that the holder has published with a lease.
@@ -100,6 +141,7 @@ func (r recordCharge) addTo(need limit.Need, deletes bool) limit.Need {
 
 // maxNeed returns the most that a request and its record add to a tenant's storage. bytes is the value's size.
 func (c *Checker) maxNeed(r *KeyRequest, bytes int) limit.Need {
+	bytes += int(c.entryBytes(r.Tenant, r.Key, r.Value))
 	return c.recordOf(r.IdempotencyKey, r.Stamp).addTo(maxGrowth(r.Key, bytes, r.Delete), r.Delete)
 }
 
@@ -137,7 +179,7 @@ func (c *Checker) withinLimits(tenant, key string, record recordCharge, update c
 			}
 		}
 
-		need := record.addTo(growth(key, &found, &next), next.Kind == coord.MutationDelete)
+		need := record.addTo(c.growthWithEntries(tenant, key, &found, &next), next.Kind == coord.MutationDelete)
 		if _, rejected := response.(*rejectedError); rejected && record.bytes > 0 {
 			// The idempotency record of a failed condition contains the current value.
 			need[record.part] += int64(len(EncodeResponse(response)))
@@ -164,7 +206,8 @@ func (c *Checker) growsTooLarge(found *coord.State, next *coord.Mutation) bool {
 // prepareQuota makes sure that an update's quota check will see current sizes of the old value and of the tenant's
 // data. The tenant must have a quota.
 func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
-	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes
+	size := int64(len(r.Value)) + g.Checker.entryBytes(r.Tenant, r.Key, r.Value)
+	update.NeedsValue = update.NeedsValue || size > coord.ShortValueBytes
 	if !r.SkipQuota && !r.Delete {
 		g.limiter.Prepare(r.Tenant, g.Checker.maxNeed(r, r.sentBytes()))
 	}
@@ -213,7 +256,7 @@ func (r *replacement) chargeQuota(found *coord.State) error {
 	if r.write.Delete {
 		next.Kind = coord.MutationDelete
 	}
-	need := growth(r.write.Key, found, &next)
+	need := r.gate.Checker.growthWithEntries(r.write.Tenant, r.write.Key, found, &next)
 	record := r.gate.Checker.recordOf(r.write.IdempotencyKey, r.write.Stamp)
 	return r.gate.limiter.Store(r.write.Tenant, record.addTo(need, r.write.Delete))
 }
@@ -254,7 +297,7 @@ func (m *transactionMeter) chargeQuota(
 			deletes++
 		}
 		effective[key] = change
-		for part, bytes := range growth(key, &before, &change) {
+		for part, bytes := range m.gate.Checker.growthWithEntries(m.Tenant, key, &before, &change) {
 			need[part] += bytes
 		}
 	}

@@ -185,8 +185,8 @@ func (p *pipeline) receive() error {
 
 // expectedBytes estimates the memory of an operation. A read is assumed to find a value of mean bytes.
 func expectedBytes(op *coordinatorpb.PipelineOperation, mean int) int {
-	if op.Kind == coordinatorpb.PipelineOperation_KIND_LIST {
-		return expectedPageBytes(op.List)
+	if isListing(op) {
+		return expectedPageBytes(op)
 	}
 	if op.Kind == coordinatorpb.PipelineOperation_KIND_TRANSACT {
 		return stream.TransactionMemory(len(op.Transaction))
@@ -248,6 +248,7 @@ type pipelined struct {
 	// The following fields are for a listing.
 	listing *entry.Listing // listing is set while the operation has a place in pipeline.listings.
 	page    *coordinatorpb.ListKeysResponse
+	matches *coordinatorpb.QueryKeysResponse
 
 	// The following fields are for a transaction.
 	program  *steps.Program // program is set while the operation has a place in pipeline.transactions.
@@ -261,7 +262,7 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 	gate := o.pipeline.service.gate
 	defer panics.Handle(o.abort)
 	switch op.Kind {
-	case coordinatorpb.PipelineOperation_KIND_LIST:
+	case coordinatorpb.PipelineOperation_KIND_LIST, coordinatorpb.PipelineOperation_KIND_QUERY:
 		o.startListing(op, rejected)
 		return
 	case coordinatorpb.PipelineOperation_KIND_TRANSACT:
@@ -351,7 +352,7 @@ func (o *pipelined) enter(op *coordinatorpb.PipelineOperation, r *entry.KeyReque
 // another kind of operation, or is unknown. Reads and listings may have unknown fields.
 func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.PipelineRequest) error {
 	read := op.Kind == coordinatorpb.PipelineOperation_KIND_READ
-	list := op.Kind == coordinatorpb.PipelineOperation_KIND_LIST
+	list := isListing(op)
 	transact := op.Kind == coordinatorpb.PipelineOperation_KIND_TRANSACT
 	misplaced := ""
 	switch {
@@ -359,7 +360,9 @@ func checkOperation(op *coordinatorpb.PipelineOperation, within *coordinatorpb.P
 		misplaced = "transaction"
 	case transact && (op.Key != "" || op.Consistency != "" || op.Raw || op.MaxValueBytes != 0):
 		misplaced = "key, consistency, raw or max_value_bytes"
-	case !list && op.List != nil:
+	case !isQuery(op) && op.Query != nil:
+		misplaced = "query"
+	case op.Kind != coordinatorpb.PipelineOperation_KIND_LIST && op.List != nil:
 		misplaced = "list"
 	case list && (op.Key != "" || op.Consistency != "" || op.Raw || op.Trace || op.MaxValueBytes != 0):
 		misplaced = "key, consistency, raw, trace or max_value_bytes"
@@ -451,7 +454,7 @@ func (o *pipelined) Ended() {
 	}
 	if o.listing != nil {
 		o.endListing()
-		found = o.page.SizeVT()
+		found = o.page.SizeVT() + o.matches.SizeVT()
 	}
 	if o.program != nil {
 		o.endTransaction()
@@ -476,6 +479,7 @@ func (o *pipelined) Ended() {
 func (o *pipelined) reject() {
 	o.Read = coord.ReadResult{}
 	o.page = nil
+	o.matches = nil
 	o.result = nil
 	o.Failure = noRoom
 }
@@ -515,7 +519,8 @@ func (a *response) fill(o *pipelined) {
 	case o.Failure != nil:
 	case o.Method == entry.Transact:
 		a.Transaction = o.result
-	case o.Method == entry.ListKeys:
+	case o.Method == entry.ListKeys || o.Method == entry.QueryKeys:
+		a.Matches = o.matches
 		a.Page = o.page
 		a.ValueOmitted = o.Omitted
 	case o.Method == entry.ReadKey:

@@ -1,6 +1,7 @@
 package grpcapi
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -14,27 +15,41 @@ import (
 
 var errTooManyListings = fmt.Errorf("%w: too many listings are in flight on this stream", coord.ErrOverloaded)
 
-// expectedPageBytes estimates the memory of a listing. The request may be nil.
-func expectedPageBytes(req *coordinatorpb.ListKeysRequest) int {
-	keys, _ := check.PageSize(req.GetPageSize()) // An invalid size fails the listing later.
-	return max(stream.ListingBytes(min(keys, stream.PageKeys), req.GetIncludeValues()), req.SizeVT())
+// isListing reports whether an operation asks for a page of keys.
+func isListing(op *coordinatorpb.PipelineOperation) bool {
+	return op.Kind == coordinatorpb.PipelineOperation_KIND_LIST || isQuery(op)
 }
 
-// startListing is start for a listing.
+func isQuery(op *coordinatorpb.PipelineOperation) bool {
+	return op.Kind == coordinatorpb.PipelineOperation_KIND_QUERY
+}
+
+// expectedPageBytes estimates the memory of a listing or a query.
+func expectedPageBytes(op *coordinatorpb.PipelineOperation) int {
+	size := min(cmp.Or(op.List.GetPageSize(), op.Query.GetLimit()), stream.PageKeys)
+	keys, _ := check.PageSize(size) // An invalid size fails the listing later.
+	values := op.List.GetIncludeValues() || op.Query.GetIncludeValues()
+	return max(stream.ListingBytes(keys, values), op.List.SizeVT()+op.Query.SizeVT())
+}
+
+// startListing is start for a listing or a query.
 func (o *pipelined) startListing(op *coordinatorpb.PipelineOperation, rejected error) {
 	p := o.pipeline
 	o.Method = entry.ListKeys
+	if isQuery(op) {
+		o.Method = entry.QueryKeys
+	}
 	reject := func(err error) { p.service.gate.Reject(&o.Operation, &entry.KeyRequest{Tenant: op.TenantId}, err, o) }
 	if rejected != nil {
 		reject(rejected)
 		return
 	}
-	if op.List == nil || op.List.TenantId != "" {
-		reject(check.Invalid("list is missing or has a tenant_id, want the tenant in the operation"))
+	l, err := copyListing(op)
+	if err != nil {
+		reject(err)
 		return
 	}
 
-	l := copyListing(op)
 	p.noteTenant(l.Tenant)
 	hasPlace := p.listings.take(l.Tenant, o.expected)
 	if !hasPlace {
@@ -46,18 +61,25 @@ func (o *pipelined) startListing(op *coordinatorpb.PipelineOperation, rejected e
 }
 
 // copyListing returns a listing that outlives the received message.
-func copyListing(op *coordinatorpb.PipelineOperation) *entry.Listing {
-	l := &entry.Listing{
-		Range: keysOf(op.List), PageSize: op.List.PageSize,
-		Timeout: time.Duration(op.TimeoutMs) * time.Millisecond, Traceparent: op.Traceparent,
+func copyListing(op *coordinatorpb.PipelineOperation) (l *entry.Listing, err error) {
+	l = &entry.Listing{Timeout: time.Duration(op.TimeoutMs) * time.Millisecond, Traceparent: op.Traceparent}
+	switch {
+	case op.Query != nil && op.Query.TenantId == "":
+		l.Query, err = queryOf(op.TenantId, op.Query)
+	case op.List != nil && op.List.TenantId == "":
+		l.Range = keysOf(op.List)
+		l.PageSize = op.List.PageSize
+	default:
+		return nil, check.Invalid("query or list is missing or has a tenant_id, want the tenant in the operation")
 	}
+
 	l.Tenant = op.TenantId
 	for _, s := range [...]*string{
 		&l.Tenant, &l.Prefix, &l.Start, &l.End, &l.Delimiter, &l.After, &l.Token, &l.Traceparent,
 	} {
 		*s = strings.Clone(*s)
 	}
-	return l
+	return l, err
 }
 
 // endListing frees the place of a listing that has ended, and prepares its response.
@@ -65,7 +87,11 @@ func (o *pipelined) endListing() {
 	l := o.listing
 	o.listing = nil
 	o.pipeline.listings.free(l.Tenant, o.expected)
-	if o.Failure == nil && !o.Omitted {
-		o.page = listResponse(&l.Range, &l.Page, l.NextToken)
+	switch {
+	case o.Failure != nil || o.Omitted:
+	case l.Query != nil:
+		o.matches = queryResponse(&l.Page)
+	default:
+		o.page = listResponse(&l.Range, &l.Page.KeysPage, l.Page.NextToken)
 	}
 }

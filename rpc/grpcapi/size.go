@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
@@ -48,6 +49,8 @@ func checkOf(message any) func([]byte) error {
 		return atMost(entry.MaxBatchItems, "items", 3)
 	case *coordinatorpb.TransactRequest:
 		return atMostElements(3 * steps.MaxElements)
+	case *coordinatorpb.QueryKeysRequest:
+		return atMost(coord.MaxIndexFields, "fields in order_by", 4)
 	case *coordinatorpb.ImportVersionsRequest:
 		return atMost(entry.MaxBatchItems, "versions", 2)
 	case *coordinatorpb.UndoChangesRequest:

@@ -40,7 +40,7 @@ type callResult struct {
 
 	Transaction *transactOutputBody  `json:"transaction,omitempty"`
 	Increment   *incrementOutputBody `json:"increment,omitempty"`
-	Page        *listOutputBody      `json:"page,omitempty" doc:"of a listing: at most 128 keys"`
+	Page        *listOutputBody      `json:"page,omitempty" doc:"of a listing or a query: at most 128 keys"`
 }
 
 // gather adds the routes on which unrelated calls share a request. Each route has its own path, so that a coordinator
@@ -194,9 +194,10 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 		g.gate.StartIncrement(ctx, &o.Operation, r, by, c.Traceparent, o)
 		return nil
 	}
-	if o.Method == entry.ListKeys {
+	if c.lists() {
 		o.listing = &entry.Listing{
-			Range: c.keysOf(c.Tenant), PageSize: c.PageSize, Timeout: o.timeout(ctx, c), Traceparent: c.Traceparent,
+			Range: c.keysOf(c.Tenant), PageSize: c.PageSize, Query: c.query(),
+			Timeout: o.timeout(ctx, c), Traceparent: c.Traceparent,
 		}
 		g.gate.StartListing(ctx, &o.Operation, o.listing, o)
 		return nil
@@ -249,8 +250,10 @@ func (o *gathered) result() (r *callResult) {
 		r.Increment = new(incrementBody(o.Number, &o.Write))
 	case o.Omitted:
 		r.ValueOmitted = true
-	case o.listing != nil:
-		r.Page = new(listBody(&o.listing.Page, o.listing.NextToken))
+	case o.Method == entry.QueryKeys:
+		r.Page = new(matchesBody(&o.listing.Page))
+	case o.Method == entry.ListKeys:
+		r.Page = new(listBody(&o.listing.Page.KeysPage, o.listing.Page.NextToken))
 	case o.Method == entry.ReadKey:
 		r.Value = notNull(o.Read.Value)
 		r.Type = entry.TypeName(o.Read.Type)

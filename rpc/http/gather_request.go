@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/entry/strictjson"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -41,7 +42,7 @@ type sharedInput struct {
 // because the attempts of one call may take different routes.
 type gatheredCall struct {
 	Tenant      string `json:"tenant_id,omitempty" doc:"required, unless the path names the tenant"`
-	Op          string `json:"op" enum:"get,put,delete,transact,increment,list"`
+	Op          string `json:"op" enum:"get,put,delete,transact,increment,list,query"`
 	TimeoutMs   uint32 `json:"timeout_ms,omitempty" doc:"as the header PairDB-Timeout-Ms"`
 	Traceparent string `json:"traceparent,omitempty"`
 
@@ -61,7 +62,8 @@ type gatheredCall struct {
 	Transaction json.RawMessage `json:"transaction,omitempty" doc:"the body of a request to /transactions"`
 	Increment   json.RawMessage `json:"increment,omitempty" doc:"the body of a request to /increments"`
 
-	PageQuery // PageQuery is for a listing.
+	PageQuery // PageQuery is for a listing. A query has the fields that its single route has.
+	QueryFields
 }
 
 // nonEmpty is a safeguard that is either left out or has a value, so that a failed read cannot drop a condition.
@@ -98,22 +100,30 @@ func decodeCalls(raw []byte, digests *Digests) ([]*gatheredCall, error) {
 		return nil, err
 	}
 	var body struct{ Calls [maxCalls + 1]*gatheredCall } // The decoder skips what does not fit into an array.
-	decoder := json.NewDecoder(bytes.NewReader(raw))
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(&body); err != nil {
-		return nil, check.Invalid("the body is not what /openapi.json describes: %.200s", err)
-	}
-	if decoder.More() {
-		return nil, check.Invalid("the body is not one JSON object")
-	}
-	if err := strictjson.Check(raw, objectLevels); err != nil {
-		return nil, check.Invalid("the body is ambiguous: %w", err)
+	if err := decodeStrictly(raw, &body, objectLevels); err != nil {
+		return nil, err
 	}
 	n := slices.Index(body.Calls[:], nil)
 	if n < 1 || slices.ContainsFunc(body.Calls[n:], func(c *gatheredCall) bool { return c != nil }) {
 		return nil, check.Invalid("calls is not a list of 1 to %d objects", maxCalls)
 	}
 	return body.Calls[:n], nil
+}
+
+// decodeStrictly decodes a body, and refuses unknown fields, and repeated ones in some outer levels of objects.
+func decodeStrictly(raw []byte, body any, levels int) error {
+	decoder := json.NewDecoder(bytes.NewReader(raw))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(body); err != nil {
+		return check.Invalid("the body is not what /openapi.json describes: %.200s", err)
+	}
+	if decoder.More() {
+		return check.Invalid("the body is not one JSON object")
+	}
+	if err := strictjson.Check(raw, levels); err != nil {
+		return check.Invalid("the body is ambiguous: %w", err)
+	}
+	return nil
 }
 
 // method returns the kind of the call, also with an error. A field that the call would ignore is an error.
@@ -140,8 +150,13 @@ func (c *gatheredCall) method() (*entry.Method, error) {
 	case "list":
 		method = entry.ListKeys
 		valid = !changes && c.Key == "" && c.Consistency == ""
+	case "query":
+		method = entry.QueryKeys
+		used := PageQuery{Prefix: c.Prefix, Reverse: c.Reverse, PageToken: c.PageToken, IncludeValues: c.IncludeValues}
+		valid = !changes && c.Key == "" && c.Consistency == "" && c.PageQuery == used
 	}
-	valid = valid && (c.PageQuery == PageQuery{} || method == entry.ListKeys)
+	valid = valid && (c.PageQuery == PageQuery{} || c.lists())
+	valid = valid && (c.QueryFields.isZero() || method == entry.QueryKeys)
 	valid = valid && (c.Transaction != nil) == (method == entry.Transact)
 	valid = valid && (c.Increment != nil) == (method == entry.IncrementKey)
 	if !valid {
@@ -150,13 +165,24 @@ func (c *gatheredCall) method() (*entry.Method, error) {
 	return method, nil
 }
 
+func (c *gatheredCall) lists() bool { return c.Op == "list" || c.Op == "query" }
+
+// query returns the call's query, or nil if it has another op.
+func (c *gatheredCall) query() *listing.Query {
+	if c.Op != "query" {
+		return nil
+	}
+	single := query{c.Prefix, c.QueryFields, c.Reverse, c.PageToken, c.IncludeValues}
+	return single.of(c.Tenant)
+}
+
 // mayWait reports whether starting the call may block. A small transaction never does, and is decoded in turn with
 // the others so that a request decodes one at a time. A large one waits for the tenant's turn.
 func (c *gatheredCall) mayWait(limiter *limit.Limiter) bool {
 	if c.Transaction != nil {
 		return len(c.Transaction) > coord.CheapBytes
 	}
-	return c.Op != "list" && limiter.MayWait(c.Tenant)
+	return !c.lists() && limiter.MayWait(c.Tenant)
 }
 
 // message returns a transaction or an increment as the input of its single route.

@@ -111,6 +111,7 @@ func New(opts Options) (*Server, error) {
 	api.UseMiddleware(checkSafeguards)
 	s.keyValue(api)
 	s.values(api)
+	s.queries(api)
 	s.increments(api)
 	s.transactions(api)
 	s.batches(api)

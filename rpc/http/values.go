@@ -251,6 +251,10 @@ type listOutputBody struct {
 
 	Prefixes []string      `json:"prefixes,omitempty" doc:"with delimiter: the folders, each with its delimiter"`
 	Metadata []keyMetadata `json:"metadata,omitempty" doc:"with include_metadata: in the order of keys"`
+
+	Count   *int   `json:"count,omitempty" doc:"of a query: the number of this page's keys"`
+	Index   string `json:"index,omitempty" doc:"of a query: the prefix and the fields of its index"`
+	Visited *int   `json:"visited,omitempty" doc:"of a query: how many entries or names this page has looked at"`
 }
 
 // list returns a page of keys.

@@ -163,6 +163,12 @@ func (l *Limiter) HasQuota(p *Pass, id string) bool {
 	return p.tenant.hasQuota.Load()
 }
 
+// MayHaveQuota is like HasQuota, but never waits, and is true for a tenant whose limits are unknown.
+func (l *Limiter) MayHaveQuota(id string) bool {
+	t := l.tenant(id, l.now())
+	return t.hasQuota.Load() || t.uncached.Load()
+}
+
 // Store charges a tenant's quota with the given growth, or fails with a *Rejection. Store does not wait.
 func (l *Limiter) Store(id string, need Need) error {
 	now := l.now()

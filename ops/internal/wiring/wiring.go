@@ -15,7 +15,8 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 		StartWrite: e.KV.StartWrite, Transactions: e.Transactions, Tenants: e.Tenants, Keys: e.Keys,
 		Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, ChargeTo: e.KV.ChargeTo, Now: e.Cluster.Clock.Wall,
 		StampTime: e.StampTime, ClusterVersion: e.ClusterVersion, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
-		Records:       e.Cluster.Catalog(),
+		Records: e.Cluster.Catalog(),
+		Query:   e.Queries.Query, Indexes: e.Indexes.Known,
 		ChargeScansTo: e.Cluster.ChargeScansTo,
 	}
 }
@@ -25,7 +26,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 	return &admin.Engine{
 		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members,
-		Cluster: e.Cluster, Status: e, Backups: e.Backups,
+		Cluster: e.Cluster, Status: e, Backups: e.Backups, Indexes: e.Indexes,
 		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate,
 		Explain: e.KV.Explain, Repair: e.Repairs.Repair, Compact: e.Erasure.Compact,
 		SwitchIdempotency: e.Idempotency.Switch, Revocations: e.Cluster.Revocations(),

@@ -25,6 +25,7 @@ type Engine struct {
 	Status     Status
 	Backups    Backups
 	Reads      Reads
+	Indexes    Indexes
 
 	Revocations Revocations
 	// StartUpdate starts an atomic read-modify-write of one key; see entry.Transactions.StartUpdate.

@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
 // maxExports is how many exports a coordinator runs at once. Further exports are rejected.
@@ -40,6 +41,7 @@ func (s *Service) BeginBackup(ctx context.Context, req *pb.BeginBackupRequest) (
 	resp := &pb.BeginBackupResponse{
 		FullReason: start.Full, ClusterId: start.Cluster, MomentMs: start.At.UnixMilli(),
 		ClusterVersion: uint32(start.Version), Migrating: start.Migrating,
+		Indexes: convert.Each(start.Indexes, definitionMessage),
 	}
 	if start.Snapshot != nil {
 		resp.BaseIndex = uint32(start.BaseIndex)

@@ -1,4 +1,4 @@
-// Package listing lists a tenant's keys and leases for all protocols, page by page.
+// Package listing lists and queries a tenant's keys and leases for all protocols, page by page.
 //
 // Each page counts as one operation in the tenant's limits, and so does each value that must be read separately.
 // The engine also charges for the names that a page visits (see limit.Limiter.ChargeScan).
@@ -25,6 +25,8 @@ import (
 type Lister struct {
 	// List asks the engine for one page.
 	List func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
+	// Query asks the engine for one page of a query.
+	Query func(context.Context, coord.QueryRequest) (coord.QueryPage, error)
 	// Read reads a key from a quorum within the tenant's limits, and returns a collection as JSON.
 	Read func(ctx context.Context, tenant, key string) (coord.ReadResult, error)
 	// Closed returns an error once scans must end, as in a shutdown.
@@ -237,16 +239,36 @@ func (r *Range) Check() (request coord.KeysRequest, err error) {
 
 // keys lists one page, unless the tenant has overdrawn the byte rate by more than debt.
 func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page coord.KeysPage, err error) {
-	pass, err := l.Limiter.EnterInDebt(r.Tenant, 0, debt, limit.Within(ctx, l.Timeout))
+	err = l.inSlot(ctx, r.Tenant, debt, func(names int) (bytes int, err error) {
+		r.MaxVisited = names
+		page, err = l.List(ctx, r)
+		return Bytes(&page), err
+	})
+	return page, err
+}
+
+// inSlot calls list at a time, and for as many names, as the tenant's limits can afford, and charges for its bytes.
+func (l *Lister) inSlot(
+	ctx context.Context, tenant string, debt int, list func(names int) (bytes int, _ error),
+) (err error) {
+	pass, err := l.Limiter.EnterInDebt(tenant, 0, debt, limit.Within(ctx, l.Timeout))
 	if err != nil {
-		return coord.KeysPage{}, err
+		return err
 	}
-	err = context.Canceled // After a panic, overload detection ignores the duration.
-	defer func() { l.Limiter.Leave(pass, Bytes(&page), err) }()
+	bytes := 0
+	defer func() { l.Limiter.Leave(pass, bytes, err) }()
 	if err := l.Limiter.AwaitSlot(&pass, debt); err != nil {
-		return coord.KeysPage{}, err
+		return err
 	}
-	return l.listInSlot(ctx, r, &pass)
+	names, free, err := l.Limiter.AwaitScanSlot(&pass)
+	if err != nil {
+		return err
+	}
+	defer free()
+
+	err = context.Canceled // After a panic, overload detection ignores the duration.
+	bytes, err = list(names)
+	return err
 }
 
 // Bytes returns the size of the names and values in a page.
@@ -265,15 +287,4 @@ func Bytes(page *coord.KeysPage) int {
 		bytes += len(v.Value)
 	}
 	return bytes
-}
-
-// listInSlot lists one page, with a size and at a time that the tenant's operations per second can afford.
-func (l *Lister) listInSlot(ctx context.Context, r coord.KeysRequest, pass *limit.Pass) (coord.KeysPage, error) {
-	names, free, err := l.Limiter.AwaitScanSlot(pass)
-	if err != nil {
-		return coord.KeysPage{}, err
-	}
-	defer free()
-	r.MaxVisited = names
-	return l.List(ctx, r)
 }

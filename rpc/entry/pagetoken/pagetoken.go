@@ -12,6 +12,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
+	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/ring"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
@@ -29,12 +30,15 @@ const (
 	tokenName   = 'N'
 	tokenFolder = 'F' // The payload is that of tokenName. The listing continues after the key's folder.
 	tokenExport = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
+	tokenQuery  = 'Q' // The payload is the fields of a coord.QueryCursor.
 )
 
 const (
 	ringTokenBytes   = 8
 	maxKeyspaceBytes = coord.MaxTenantBytes + coord.MaxKeyspaceBytes
-	maxPageToken     = 1 + binary.MaxVarintLen16 + maxKeyspaceBytes + 1 + ringTokenBytes + keyname.MaxBytes
+	// maxPageToken is the length of the longest kind, which is a query's.
+	maxPageToken     = queryHeaderBytes + coord.MaxIndexFields*term.MaxBytes + 1 + keyname.MaxBytes
+	queryHeaderBytes = 1 + 2*8
 )
 
 func ForTenants(last string) string {
@@ -173,6 +177,32 @@ func ParseExport(token string) (keyspace string, after *coord.Position, err erro
 	keyspace = string(rest[:size])
 	after, err = parsePosition(keyspace, rest[size:])
 	return keyspace, after, err
+}
+
+// ForQuery returns the page token that continues a query after next, or "" at the end (next is nil).
+func ForQuery(next *coord.QueryCursor) string {
+	if next == nil {
+		return ""
+	}
+	raw := binary.BigEndian.AppendUint64([]byte{tokenQuery}, next.Query)
+	raw = binary.BigEndian.AppendUint64(raw, uint64(next.Index))
+	return base64.RawURLEncoding.EncodeToString(append(raw, next.Name...))
+}
+
+// ParseQuery is the inverse of ForQuery.
+func ParseQuery(token string) (*coord.QueryCursor, error) {
+	if token == "" {
+		return nil, nil
+	}
+	raw, err := decodePageToken(token)
+	if err != nil || raw[0] != tokenQuery || len(raw) <= queryHeaderBytes {
+		return nil, errPageToken
+	}
+	return &coord.QueryCursor{
+		Query: binary.BigEndian.Uint64(raw[1:]),
+		Index: coord.IndexID(binary.BigEndian.Uint64(raw[1+8:])),
+		Name:  string(raw[queryHeaderBytes:]),
+	}, nil
 }
 
 // decodePageToken decodes the base64 text. A result without an error has at least one byte.

@@ -18,6 +18,8 @@ type Request struct {
 	Err       error
 	// ID returns the request id, and is called only for requests that are logged.
 	ID func() string
+	// Details has further names and values for the line.
+	Details []any
 }
 
 // Requests logs each request that was slow, or that failed for a reason that the client did not cause.
@@ -58,6 +60,7 @@ func (l *Requests) Log(r Request) {
 		"tenant_id", r.Tenant, "key", r.Key, "operation", r.Operation,
 		"duration_ms", float64(r.Took.Microseconds()) / 1000, "success", r.Code == "OK", "request_id", r.ID(),
 	}
+	fields = append(fields, r.Details...)
 	if r.Code != "OK" {
 		fields = append(fields, "code", r.Code, "error", r.Err)
 	}

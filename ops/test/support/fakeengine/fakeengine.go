@@ -38,6 +38,10 @@ func Parts(e Engine) *entry.Engine {
 		StartWrite: e.StartWrite, Transactions: e, Tenants: e, Keys: e.Keys, Watch: e.Watch,
 		StoredSizes: e.StoredSizes, Now: e.Now,
 		Follow: func(string, ...string) string { return "" },
+		Query: func(ctx context.Context, r coord.QueryRequest) (coord.QueryPage, error) {
+			page, err := e.Keys(ctx, coord.KeysRequest{Tenant: r.Tenant, Prefix: r.Prefix, Limit: r.Limit})
+			return coord.QueryPage{Keys: page.Keys, Count: len(page.Keys)}, err
+		},
 	}
 }
 
@@ -46,7 +50,7 @@ func Admin(gate *entry.Gate, parts *entry.Engine) *admin.Service {
 	return admin.New(gate, func() *admin.Engine {
 		e := parts.Transactions.(Engine)
 		return &admin.Engine{
-			Tenants: e, Members: e, Migrations: e, Cluster: e, Status: e, Backups: e, Reads: e,
+			Tenants: e, Members: e, Migrations: e, Cluster: e, Status: e, Backups: e, Reads: e, Indexes: indexes{e},
 			StartUpdate: e.StartUpdate, Explain: e.Explain, Repair: e.Repair, Revocations: revocations{e},
 			Compact: func(ctx context.Context, _ []string, _ func(coord.CompactProgress)) error {
 				return e.Repair(ctx, coord.RepairRequest{}, func(coord.RepairProgress) {})
@@ -77,4 +81,19 @@ func (revocations) RevokeKeyspace(_ context.Context, keyspace string) (coord.Rev
 func (v revocations) List(ctx context.Context) ([]coord.Revocation, error) {
 	v.Status(ctx)
 	return nil, nil
+}
+
+// indexes keeps nothing either, and reaches the fake in the same way.
+type indexes struct{ Engine }
+
+func (x indexes) Create(ctx context.Context, index coord.Index) error { return x.Delete(ctx, index) }
+
+func (x indexes) Delete(ctx context.Context, _ coord.Index) error {
+	x.Status(ctx)
+	return nil
+}
+
+func (x indexes) List(ctx context.Context) []coord.IndexState {
+	x.Status(ctx)
+	return nil
 }

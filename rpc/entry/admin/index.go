@@ -1,0 +1,85 @@
+package admin
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
+)
+
+// Indexes keeps the definitions of the secondary indexes, and validates them.
+type Indexes interface {
+	// Create defines an index unless it exists, and returns once every coordinator knows it.
+	Create(context.Context, coord.Index) error
+	// Delete fails with coord.ErrIndexNotFound if there is no such index.
+	Delete(context.Context, coord.Index) error
+	// List asks the storage nodes for the state of all indexes.
+	List(context.Context) []coord.IndexState
+}
+
+// maxBuildPause ends the wait of CreateIndex, whose pauses double.
+const maxBuildPause = 300 * time.Millisecond
+
+// CreateIndex defines an index. It waits only as long as a small build takes, so the result may not be usable yet.
+func (s *Service) CreateIndex(ctx context.Context, req *pb.CreateIndexRequest) (*pb.CreateIndexResponse, error) {
+	indexes := s.Engine().Indexes
+	x := auditedIndex(ctx, req.Index)
+	if err := indexes.Create(ctx, x); err != nil {
+		return nil, err
+	}
+
+	state := coord.IndexState{Index: x}
+	for pause := time.Millisecond; !state.Usable && pause < maxBuildPause && backoff.Sleep(ctx, pause); pause *= 2 {
+		for _, listed := range indexes.List(ctx) {
+			if listed.Equal(x) {
+				state = listed
+			}
+		}
+	}
+	return &pb.CreateIndexResponse{Index: indexMessage(state)}, nil
+}
+
+// DeleteIndex removes the index with a definition.
+func (s *Service) DeleteIndex(ctx context.Context, req *pb.DeleteIndexRequest) (*pb.DeleteIndexResponse, error) {
+	return new(pb.DeleteIndexResponse), s.Engine().Indexes.Delete(ctx, auditedIndex(ctx, req.Index))
+}
+
+// ListIndexes returns all indexes, oldest first.
+func (s *Service) ListIndexes(ctx context.Context, _ *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
+	return &pb.ListIndexesResponse{Indexes: convert.Each(s.Engine().Indexes.List(ctx), indexMessage)}, nil
+}
+
+// auditedIndex copies the definition of a request, and makes it the request's target in the audit log.
+func auditedIndex(ctx context.Context, m *pb.IndexDefinition) coord.Index {
+	x := coord.Index{
+		Tenants: coord.TenantPattern(strings.Clone(m.GetTenants())),
+		Prefix:  strings.Clone(m.GetPrefix()), Fields: convert.Each(m.GetFields(), strings.Clone),
+	}
+	entry.CallOf(ctx).Target = convert.Shorten(m.GetTenants()+" "+x.String(), coord.MaxIDBytes)
+	return x
+}
+
+func definitionMessage(x coord.Index) *pb.IndexDefinition {
+	return &pb.IndexDefinition{Tenants: string(x.Tenants), Prefix: x.Prefix, Fields: x.Fields}
+}
+
+func indexMessage(x coord.IndexState) *pb.Index {
+	m := &pb.Index{Tenants: string(x.Tenants), Prefix: x.Prefix, Fields: x.Fields, Usable: x.Usable}
+	for _, n := range x.Nodes {
+		node := &pb.IndexOnNode{
+			NodeId: n.Node, Complete: n.Complete, Done: n.Done, Problem: n.Stuck,
+			Keys: n.Keys, CrowdedKeys: n.Crowded, Bytes: n.Bytes,
+		}
+		if n.Unavailable != nil {
+			node.Problem = n.Unavailable.Error()
+		}
+		m.Nodes = append(m.Nodes, node)
+		m.Bytes += n.Bytes
+	}
+	return m
+}

@@ -1,0 +1,43 @@
+package grpcapi
+
+import (
+	"context"
+	"strings"
+
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
+)
+
+func (s *service) QueryKeys(
+	ctx context.Context, req *coordinatorpb.QueryKeysRequest,
+) (*coordinatorpb.QueryKeysResponse, error) {
+	q, err := queryOf(req.TenantId, req)
+	if err != nil {
+		return nil, err
+	}
+	matches, err := s.gate.Listings.Matches(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	response := queryResponse(&matches)
+	response.Group, response.PartitionBy = s.routingHints(req.TenantId)
+	return response, nil
+}
+
+// queryOf returns a query that outlives its message. Unlike in other reads, an unknown field is an error, because it
+// may be a condition.
+func queryOf(tenant string, req *coordinatorpb.QueryKeysRequest) (*listing.Query, error) {
+	return &listing.Query{
+		Tenant: strings.Clone(tenant), Prefix: strings.Clone(req.Prefix), Where: strings.Clone(req.Where),
+		OrderBy: convert.Each(req.OrderBy, strings.Clone), Reverse: req.Reverse, Scan: req.Scan,
+		Count: req.Count, Values: req.IncludeValues, Limit: req.Limit, Token: strings.Clone(req.PageToken),
+	}, checkOwnFields(req.ProtoReflect())
+}
+
+func queryResponse(m *listing.Matches) *coordinatorpb.QueryKeysResponse {
+	return &coordinatorpb.QueryKeysResponse{
+		Keys: m.Keys, Values: valuesOf(&m.KeysPage), Metadata: metadataOf(&m.KeysPage), NextPageToken: m.NextToken,
+		Count: int64(m.Count), Index: m.Index, Visited: int64(m.Visited),
+	}
+}

@@ -1,0 +1,173 @@
+package http
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"slices"
+
+	"github.com/danielgtaylor/huma/v2"
+
+	"github.com/pairdb/coordinator/coord/term"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/listing"
+	"github.com/pairdb/coordinator/rpc/internal/convert"
+)
+
+const maxQueryBody = 2 * term.MaxWhereBytes
+
+// QueryFields are the fields of a query that a listing lacks.
+type QueryFields struct {
+	// Where stays text, because decoding it would round its numbers, and hide a repeated condition.
+	Where   json.RawMessage `json:"where,omitempty" doc:"an object that maps each field to a value, or to an object with =, !=, <, <=, >, >=, in or starts_with"`
+	OrderBy fieldList       `json:"order_by,omitempty" doc:"the last fields of an index; a single one may be a string"`
+	Limit   int32           `json:"limit,omitempty" doc:"the most keys of this page, which may be shorter; default 100, or 10000 with count"`
+	Count   bool            `json:"count,omitempty" doc:"return only the number of keys; add up those of all pages"`
+	Scan    bool            `json:"scan,omitempty" doc:"read all keys of the prefix, instead of an index"`
+}
+
+func (f *QueryFields) isZero() bool {
+	return f.Where == nil && f.OrderBy == nil && f.Limit == 0 && !f.Count && !f.Scan
+}
+
+// fieldList is a list of strings, or a single one.
+type fieldList []string
+
+func (l *fieldList) UnmarshalJSON(data []byte) error {
+	if data[0] == '"' {
+		data = slices.Concat([]byte("["), data, []byte("]"))
+	}
+	return json.Unmarshal(data, (*[]string)(l))
+}
+
+type query struct {
+	Prefix string `json:"prefix,omitempty" doc:"exactly that of an index"`
+	QueryFields
+	Reverse       bool   `json:"reverse,omitempty"`
+	PageToken     string `json:"page_token,omitempty" doc:"next_page_token of the page before"`
+	IncludeValues bool   `json:"include_values,omitempty" doc:"large values make a page shorter"`
+}
+
+func (q *query) of(tenant string) *listing.Query {
+	return &listing.Query{
+		Tenant: tenant, Prefix: q.Prefix, Where: string(q.Where), OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
+		Count: q.Count, Values: q.IncludeValues, Limit: q.Limit, Token: q.PageToken,
+	}
+}
+
+// IndexDefinition identifies an index.
+type IndexDefinition struct {
+	Tenants string   `json:"tenants" doc:"a tenant's id, a pattern such as shop-*, or *"`
+	Prefix  string   `json:"prefix" doc:"such as order/ or user/*/order/"`
+	Fields  []string `json:"fields" nullable:"false" doc:"1 to 4, such as status, address.city or tags[]"`
+}
+
+type index struct {
+	IndexDefinition
+	Usable bool          `json:"usable" doc:"enough storage nodes have built it, for all its tenants"`
+	Bytes  int64         `json:"bytes" doc:"of the entries on all nodes together"`
+	Nodes  []indexOnNode `json:"nodes" nullable:"false"`
+}
+
+type indexOnNode struct {
+	NodeID      string  `json:"node_id"`
+	Complete    bool    `json:"complete"`
+	Done        float64 `json:"done" doc:"an estimate of the build's progress, from 0 to 1"`
+	Keys        int64   `json:"keys"`
+	CrowdedKeys int64   `json:"crowded_keys" doc:"those with too long an array, which every query reads"`
+	Bytes       int64   `json:"bytes"`
+	Problem     string  `json:"problem,omitempty" doc:"why the node does not respond, or its build is stuck"`
+}
+
+type indexInput struct {
+	Request
+	Body IndexDefinition
+}
+
+func (in *indexInput) message() *pb.IndexDefinition {
+	return &pb.IndexDefinition{Tenants: in.Body.Tenants, Prefix: in.Body.Prefix, Fields: in.Body.Fields}
+}
+
+type createIndexOutput struct {
+	Body struct {
+		Index index `json:"index" doc:"list the indexes, or repeat the request, until it is usable"`
+	}
+}
+
+type listIndexesOutput struct {
+	Body struct {
+		Indexes []index `json:"indexes" nullable:"false" doc:"oldest first"`
+	}
+}
+
+type deleteIndexOutput struct {
+	Body struct {
+		Status string `json:"status" enum:"success"`
+	}
+}
+
+// queries adds the routes for queries and their indexes.
+func (s *service) queries(api huma.API) {
+	find := route("query-keys", http.MethodPost, "/v1/tenants/{tenant}/query", "Find keys by their JSON values", 0)
+	find.MaxBodyBytes = maxQueryBody
+	registerRaw[query](api, find, served(s, entry.QueryKeys.Name, s.query))
+
+	huma.Register(api, route("create-index", http.MethodPost, "/v1/indexes", "Create an index", 0),
+		served(s, "CreateIndex", s.createIndex))
+	huma.Register(api, route("list-indexes", http.MethodGet, "/v1/indexes", "List the indexes", 0),
+		served(s, "ListIndexes", s.listIndexes))
+	huma.Register(api, route("delete-index", http.MethodDelete, "/v1/indexes", "Delete an index", 0),
+		served(s, "DeleteIndex", s.deleteIndex))
+}
+
+func (s *service) query(ctx context.Context, in *MessageInput, out *listOutput) error {
+	var q query
+	const levels = 1 // The names in where are data.
+	if err := decodeStrictly(in.RawBody, &q, levels); err != nil {
+		return err
+	}
+	matches, err := s.gate.Listings.Matches(ctx, q.of(in.Tenant))
+	out.Body = matchesBody(&matches)
+	return err
+}
+
+func matchesBody(m *listing.Matches) listOutputBody {
+	body := listBody(&m.KeysPage, m.NextToken)
+	body.Count = &m.Count
+	body.Index = m.Index
+	body.Visited = &m.Visited
+	return body
+}
+
+func (s *service) createIndex(ctx context.Context, in *indexInput, out *createIndexOutput) error {
+	created, err := s.admin.CreateIndex(ctx, &pb.CreateIndexRequest{Index: in.message()})
+	if err != nil {
+		return err
+	}
+	out.Body.Index = indexBody(created.Index)
+	return nil
+}
+
+func (s *service) listIndexes(ctx context.Context, _ *Request, out *listIndexesOutput) error {
+	listed, err := s.admin.ListIndexes(ctx, new(pb.ListIndexesRequest))
+	out.Body.Indexes = append([]index{}, convert.Each(listed.GetIndexes(), indexBody)...)
+	return err
+}
+
+func (s *service) deleteIndex(ctx context.Context, in *indexInput, out *deleteIndexOutput) error {
+	_, err := s.admin.DeleteIndex(ctx, &pb.DeleteIndexRequest{Index: in.message()})
+	out.Body.Status = "success"
+	return err
+}
+
+func indexBody(m *pb.Index) index {
+	x := index{IndexDefinition{m.Tenants, m.Prefix, m.Fields}, m.Usable, m.Bytes, []indexOnNode{}}
+	for _, n := range m.Nodes {
+		x.Nodes = append(x.Nodes, indexOnNode{
+			NodeID: n.NodeId, Complete: n.Complete, Done: n.Done, Problem: n.Problem,
+			Keys: n.Keys, CrowdedKeys: n.CrowdedKeys, Bytes: n.Bytes,
+		})
+	}
+	return x
+}
