@@ -87,6 +87,8 @@ func (in *invocation) root() *cli.Command {
 	tenants := &tenantCommands{conn: conn, out: out}
 	nodes := &nodeCommands{conn: conn, out: out}
 	keys := &keyCommands{conn: conn, out: out}
+	query := &queryCommand{keyCommands: *keys}
+	indexes := &indexCommands{conn: conn, out: out}
 	leases := &leaseCommands{conn: conn, out: out}
 	bench := &benchCommand{conn: conn, out: out}
 	files := &bulkCommands{conn: conn, out: out}
@@ -104,8 +106,8 @@ func (in *invocation) root() *cli.Command {
 			cluster.repairCommand(), cluster.compactCommand(), nodes.recoverCommand(), cluster.upgradeCommand(),
 			cluster.idempotencyCommand()),
 		category("Data", keys.putCommand(), keys.getCommand(), keys.deleteCommand(), keys.incrementCommand(),
-			keys.transactCommand(), keys.keysCommand(), keys.watchCommand(), keys.explainCommand(), leases.command(),
-			usage.topCommand(), usage.duCommand()),
+			keys.transactCommand(), keys.keysCommand(), query.command(), indexes.command(), keys.watchCommand(),
+			keys.explainCommand(), leases.command(), usage.topCommand(), usage.duCommand()),
 		category("Files", files.dumpCommand(), files.loadCommand(), backups.backupCommand(),
 			backups.restoreCommand(), undo.command(), files.importCommand()),
 		category("Processes", processes.storageCommand(), processes.validateCommand(), health.command()),

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"math"
 	"slices"
 	"strconv"
@@ -255,8 +256,7 @@ JSON string per line, or with either flag one object.`,
 			boolFlag(&r.Reverse, "reverse", "list the same keys from the highest"),
 			boolFlag(&r.Atomic, "atomic", "list at one moment; fail beyond 10,000 keys, or 4 MiB that keep changing"),
 			boolFlag(&r.Values, "values", "print values, too"),
-			&cli.IntFlag{Name: "limit", Destination: &r.Limit, HideDefault: true,
-				Usage: "at most this `NUMBER` of keys", Validator: between(1, math.MaxInt, "must be at least 1")}),
+			limitFlag(&r.Limit)),
 		Action: g.list,
 	}
 }
@@ -271,8 +271,12 @@ func (g *keyCommands) list(ctx context.Context, _ *cli.Command) error {
 		return err
 	}
 	defer c.Close()
+	return g.printEntries(c.List(ctx, g.listRequest))
+}
+
+func (g *keyCommands) printEntries(entries iter.Seq2[client.Entry, error]) error {
 	out := bufio.NewWriterSize(g.out.stdout, 1<<16)
-	for e, err := range c.List(ctx, g.listRequest) {
+	for e, err := range entries {
 		if err == nil {
 			err = g.printEntry(out, &e)
 		}
@@ -336,4 +340,9 @@ func entryLine(r *client.ListRequest, e *client.Entry) string {
 		line += "\t" + human.Text(string(e.Value))
 	}
 	return line
+}
+
+func limitFlag(limit *int) cli.Flag {
+	return &cli.IntFlag{Name: "limit", Destination: limit, HideDefault: true,
+		Usage: "at most this `NUMBER` of keys", Validator: between(1, math.MaxInt, "must be at least 1")}
 }

@@ -98,6 +98,20 @@ func (c *Cluster) NewTenant() *Tenant {
 	return &Tenant{id, c.Dial(client.Options{Tenant: id})}
 }
 
+// CreateIndex creates an index for all tenants, and returns when it is usable. At most one storage node may be stopped.
+func (c *Cluster) CreateIndex(prefix string, fields ...string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	stub := coordinatorpb.NewCoordinatorServiceClient(c.Client.Conn())
+	definition := &coordinatorpb.IndexDefinition{Tenants: "*", Prefix: prefix, Fields: fields}
+	for usable := false; !usable; {
+		created, err := stub.CreateIndex(ctx, &coordinatorpb.CreateIndexRequest{Index: definition})
+		c.check("CreateIndex", err)
+		usable = created.Index.Usable
+	}
+}
+
 // StopNode makes a storage node unreachable: "storage-1", "storage-2" or "storage-3". With two
 // nodes stopped, requests at quorum fail.
 func (c *Cluster) StopNode(id string) {

@@ -141,6 +141,8 @@ func (c *call) retrySafety() retrySafety {
 func (c *call) probe() probe {
 	key := c.key
 	switch rpc := c.unary.(type) {
+	case *queryPage:
+		key = rpc.message.Prefix
 	case *keysPage:
 		key = cmp.Or(rpc.request.Prefix, rpc.request.Start)
 	case *commitCall:

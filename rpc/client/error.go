@@ -51,6 +51,10 @@ var (
 	ErrUpgradeUnfinished = errors.New("upgrade not finished")
 	// ErrTenantFrozen means that an operator has frozen the tenant, which can then only be read.
 	ErrTenantFrozen = errors.New("tenant frozen")
+	// ErrIndexNotFound means that no index fits a query. The error's text has the command that creates one.
+	ErrIndexNotFound = errors.New("index not found")
+	// ErrIndexBuilding means that the index of a query is not usable yet.
+	ErrIndexBuilding = errors.New("index building")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")
 	// ErrClosed means that the Client was closed.
@@ -63,6 +67,8 @@ var kinds = map[string]error{
 	"KEY_NOT_FOUND":            ErrKeyNotFound,
 	"TENANT_NOT_FOUND":         ErrTenantNotFound,
 	"TENANT_FROZEN":            ErrTenantFrozen,
+	"INDEX_NOT_FOUND":          ErrIndexNotFound,
+	"INDEX_BUILDING":           ErrIndexBuilding,
 	"IDEMPOTENCY_KEY_CONFLICT": ErrIdempotencyKeyConflict,
 	"OUTCOME_UNKNOWN":          ErrOutcomeUnknown,
 	"CONDITION_NOT_MET":        ErrConditionNotMet,

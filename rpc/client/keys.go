@@ -215,6 +215,8 @@ func (p *keysPage) send(
 	return err
 }
 
+func (p *keysPage) continues() bool { return p.response != nil }
+
 func (p *keysPage) size() int { return p.message.SizeVT() }
 
 func (p *keysPage) memory() int {

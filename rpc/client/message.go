@@ -75,6 +75,7 @@ func (m *outgoing) clear() {
 	for _, op := range m.message.Operations {
 		op.Value = nil
 		op.List = nil
+		op.Query = nil
 		op.Transaction = nil
 	}
 	m.message.Operations = m.operations[:0]

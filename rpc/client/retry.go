@@ -68,8 +68,8 @@ func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 		return false
 	}
 	// A listing that has begun needs no budget, because a tenant's rate limit may reject each of many pages once.
-	page, listing := call.unary.(*keysPage)
-	return e.Code != codes.ResourceExhausted || (listing && page.response != nil) || c.budget.take()
+	page, listing := call.unary.(interface{ continues() bool })
+	return e.Code != codes.ResourceExhausted || (listing && page.continues()) || c.budget.take()
 }
 
 // failure returns the final error of an operation. last is the error of the last attempt, and

@@ -20,6 +20,8 @@ func (c *call) token(rule ring.PartitionRule) (_ ring.Token, ok bool) {
 		return c.rangeToken(p, rpc.firstPrefix())
 	case *keysPage:
 		return c.rangeToken(p, sharedPrefix(rpc.request.Prefix, rpc.request.Start, rpc.request.End))
+	case *queryPage:
+		return c.rangeToken(p, rpc.message.Prefix)
 	case *leaseCall, *holderCall:
 		return c.keyToken(p, coord.LeaseKey(c.key))
 	}

@@ -152,7 +152,7 @@ func (a *advice) noteRule(text string) {
 	a.hasRule = err == nil
 }
 
-// routingHints are the fields that the responses of Transact and ListKeys have for the router.
+// routingHints are the fields that the responses of Transact, ListKeys and QueryKeys have for the router.
 type routingHints interface {
 	GetGroup() string
 	GetPartitionBy() string
@@ -163,6 +163,8 @@ func (cn *conn) noteHints(c *call) {
 	var hints routingHints
 	switch rpc := c.unary.(type) {
 	case *commitCall:
+		hints = rpc.response
+	case *queryPage:
 		hints = rpc.response
 	case *keysPage:
 		hints = rpc.response

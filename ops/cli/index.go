@@ -1,0 +1,166 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/urfave/cli/v3"
+
+	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+type indexCommands struct {
+	conn    *connection
+	out     *terminal
+	tenants string
+}
+
+func (g *indexCommands) command() *cli.Command {
+	return &cli.Command{
+		Name: "index", Usage: "Create, list and delete the indexes for queries",
+		Commands: []*cli.Command{
+			{
+				Name: "create", ArgsUsage: "PREFIX FIELD...", Usage: "Create an index, and wait until it is usable",
+				Description: `First name the fields that queries compare with = or in, and then their order:
+
+  coordinator index create -tenants '*' order/ status placed
+
+You can interrupt the command, and run it again. The build goes on meanwhile.`,
+				Flags: g.definitionFlags(), Action: g.conn.connected(g.create),
+			},
+			{
+				Name: "list", Aliases: []string{"ls"}, Usage: "Show the indexes, with each node's progress and bytes",
+				Flags: g.conn.flags(""), Action: g.list,
+			},
+			{
+				Name: "delete", ArgsUsage: "PREFIX FIELD...", Usage: "Delete an index; the keys stay",
+				Flags: g.definitionFlags(), Action: g.delete,
+			},
+		},
+	}
+}
+
+func (g *indexCommands) definitionFlags() []cli.Flag {
+	return g.conn.flags("",
+		stringFlag(&g.tenants, "tenants", "`PATTERN` of present and future tenants: an id, 'shop-*' or '*'"))
+}
+
+func (g *indexCommands) definition(cmd *cli.Command) (*pb.IndexDefinition, error) {
+	if g.tenants == "" {
+		return nil, wrongUsage("-tenants is missing, want a tenant's id, a pattern such as 'shop-*', or '*'")
+	}
+	return &pb.IndexDefinition{Tenants: g.tenants, Prefix: args(cmd)[0], Fields: args(cmd)[1:]}, nil
+}
+
+// nameOfIndex returns the arguments that define an index.
+func nameOfIndex(x interface {
+	GetTenants() string
+	GetPrefix() string
+	GetFields() []string
+}) string {
+	return human.ShellLine(append([]string{"-tenants", x.GetTenants(), x.GetPrefix()}, x.GetFields()...)...)
+}
+
+func (g *indexCommands) create(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
+	definition, err := g.definition(cmd)
+	if err != nil {
+		return err
+	}
+	a, err := remote.Call(ctx, conn, conn.CreateIndex, &pb.CreateIndexRequest{Index: definition})
+	if err != nil {
+		return err
+	}
+	if a.Index, err = g.awaitUsable(ctx, conn, a.Index); err != nil {
+		return err
+	}
+	return g.out.messagef(a, "the index is usable: %s\n", nameOfIndex(definition))
+}
+
+// awaitUsable shows the progress of a build. It only reads, or it could bring back an index that somebody deletes.
+func (g *indexCommands) awaitUsable(ctx context.Context, conn *remote.Conn, x *pb.Index) (*pb.Index, error) {
+	const pollEvery = 500 * time.Millisecond
+	var line buildLine
+	line.Store(x)
+	defer g.out.Show(&line)()
+
+	troubled := map[string]bool{}
+	for !x.Usable {
+		for _, n := range x.Nodes {
+			if n.Problem != "" && !troubled[n.NodeId] {
+				g.out.notice("node %s cannot build the index now: %s", n.NodeId, n.Problem)
+			}
+			troubled[n.NodeId] = n.Problem != ""
+		}
+
+		backoff.Sleep(ctx, pollEvery)
+		a, err := remote.Call(ctx, conn, conn.ListIndexes, new(pb.ListIndexesRequest))
+		if err != nil {
+			return nil, err
+		}
+		at := slices.IndexFunc(a.Indexes, func(listed *pb.Index) bool { return nameOfIndex(listed) == nameOfIndex(x) })
+		if at < 0 {
+			return nil, errors.New("the index was deleted before it became usable")
+		}
+		x = a.Indexes[at]
+		line.Store(x)
+	}
+	return x, nil
+}
+
+// buildLine describes the progress of a build.
+type buildLine struct{ atomic.Pointer[pb.Index] }
+
+func (l *buildLine) String() string {
+	nodes := l.Load().Nodes
+	var done float64
+	var keys int64
+	for _, n := range nodes {
+		done += n.Done / float64(len(nodes))
+		keys += n.Keys
+	}
+	return fmt.Sprintf("building the index: about %.0f %%, %s on all nodes", 100*done, human.Count(keys, "key"))
+}
+
+func (g *indexCommands) list(ctx context.Context, _ *cli.Command) error {
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListIndexes, new(pb.ListIndexesRequest))
+	if err != nil {
+		return err
+	}
+
+	rows := [][]string{{"TENANTS", "INDEX", "USABLE", "NODE", "KEYS", "CROWDED", "BYTES", "BUILT"}}
+	for _, x := range a.Indexes {
+		name := human.ShellLine(append([]string{x.Prefix}, x.Fields...)...)
+		usable := "no"
+		if x.Usable {
+			usable = "yes"
+		}
+		for _, n := range x.Nodes {
+			built := cmp.Or(n.Problem, fmt.Sprintf("%.0f %%", 100*n.Done))
+			rows = append(rows, []string{
+				x.Tenants, name, usable,
+				n.NodeId, fmt.Sprint(n.Keys), fmt.Sprint(n.CrowdedKeys), human.Size(n.Bytes), built,
+			})
+		}
+	}
+	return g.out.message(a, g.out.table(rows))
+}
+
+func (g *indexCommands) delete(ctx context.Context, cmd *cli.Command) error {
+	definition, err := g.definition(cmd)
+	if err != nil {
+		return err
+	}
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.DeleteIndex, &pb.DeleteIndexRequest{Index: definition})
+	if err != nil {
+		return err
+	}
+	return g.out.messagef(a, "deleted the index: %s\n", nameOfIndex(definition))
+}

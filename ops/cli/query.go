@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/urfave/cli/v3"
+
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// queryCommand prints its keys as the command keys does.
+type queryCommand struct {
+	keyCommands
+	query   client.Query
+	orderBy string
+	count   bool
+}
+
+func (g *queryCommand) command() *cli.Command {
+	q := &g.query
+	return &cli.Command{
+		Name: "query", ArgsUsage: "PREFIX [CONDITION...]", Usage: "Find keys by the fields of their JSON values",
+		Description: `A condition is a field, an operator and a JSON value. All must hold:
+
+  coordinator query order/ 'status="open"' -order-by placed -reverse -limit 20
+  coordinator query order/ 'cents>=5000' 'tags[] in ["gift"]' -scan -count
+
+The operators are =, !=, <, <=, >, >=, in and starts_with. A tab and the value
+follow each key. With -json, each line is an object, as in: keys -json -values`,
+		Flags: g.conn.flags("tenant",
+			stringFlag(&g.orderBy, "order-by", "order by these `FIELDS`, with commas between"),
+			boolFlag(&q.Reverse, "reverse", "reverse the order"),
+			limitFlag(&q.Limit),
+			boolFlag(&g.count, "count", "print only the number of keys"),
+			boolFlag(&q.Scan, "scan", "read all keys of the prefix, instead of an index")),
+		Action: g.run,
+	}
+}
+
+func (g *queryCommand) run(ctx context.Context, cmd *cli.Command) (err error) {
+	q := g.query
+	q.Prefix = args(cmd)[0]
+	if q.Where, err = parseConditions(args(cmd)[1:]); err != nil {
+		return err
+	}
+	if g.orderBy != "" {
+		for field := range strings.SplitSeq(g.orderBy, ",") {
+			q.OrderBy = append(q.OrderBy, strings.TrimSpace(field))
+		}
+	}
+
+	c, err := g.conn.client()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if !g.count {
+		g.listRequest = client.ListRequest{Values: true, Metadata: g.out.json}
+		return g.printEntries(c.Query(ctx, q))
+	}
+	count, err := c.Count(ctx, q)
+	if err != nil {
+		return err
+	}
+	return g.out.object(count, fmt.Sprintln(count))
+}
+
+// parseConditions reads conditions such as cents>=5000. The coordinator checks their fields and values.
+func parseConditions(conditions []string) (client.Where, error) {
+	form := regexp.MustCompile(`(?s)^(.+?)(!=|<=|>=|=|<|>|\sin\b|\sstarts_with\b)(.*)$`)
+	where := client.Where{}
+	for _, condition := range conditions {
+		parts := form.FindStringSubmatch(condition)
+		if parts == nil {
+			return nil, wrongUsage(`the condition %q has no operator; put each in single quotes, as in 'cents>=5000'`,
+				condition)
+		}
+		field := strings.TrimSpace(parts[1])
+		operator := strings.TrimSpace(parts[2])
+		value := json.RawMessage(parts[3])
+		if !json.Valid(value) {
+			return nil, wrongUsage(`the value for the field %q is no JSON; text needs quotes, as in '%s="open"'`,
+				field, field)
+		}
+
+		operators, _ := where[field].(client.Where)
+		if operators[operator] != nil {
+			return nil, wrongUsage(`the field %q has %s twice; for alternatives, write '%[1]s in [1, 2]'`,
+				field, operator)
+		}
+		if operators == nil {
+			operators = client.Where{}
+			where[field] = operators
+		}
+		operators[operator] = value
+	}
+	return where, nil
+}
