@@ -469,6 +469,9 @@ func (g *backupCommands) formatCheck(c restore.CheckResult) string {
 	if c.Sparse {
 		what += "\nit names only the tenants that have changed since"
 	}
+	for _, x := range c.Definitions {
+		what += fmt.Sprintf("\nit defines the index %s for the tenants %q", &x, x.Tenants)
+	}
 	state := "complete"
 	if c.DataLoss {
 		state = "undamaged"

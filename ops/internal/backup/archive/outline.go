@@ -40,6 +40,7 @@ func (m *Manifest) IndexSHA256() string { return m.outline.index }
 
 // Without describes the data of a minute backup in which all of the tenants are unchanged, as far as those tenants are
 // concerned. So their readers need not open the data. For any other backup, the results are nil.
+// The contents lack the definitions of secondary indexes.
 func (m *Manifest) Without(tenants []string) (*format.Contents, *format.End) {
 	o := m.outline
 	mentions := func(id string) bool {

@@ -26,7 +26,7 @@
 // So it does in a sparse file (see Contents.Sparse), whose omitted tenants earlier releases would not restore.
 // The blocks of such a file are those of format 3 or 2, as Contents.Moment decides.
 //
-// Since cluster version 5, the header always says 5, and the file has an index. A tenant's blocks are called its part.
+// Since cluster version 5, the header says 5 or 6, and the file has an index. A tenant's blocks are called its part.
 // After the last part come pages, which each list the extents of 128 parts, then the End block, and then a trailer:
 //
 //	trailer    position (8) and checksum (32) of the End block
@@ -38,4 +38,7 @@
 //
 // The encryption authenticates chunks of 64 KiB, so damage destroys a whole chunk, which several parts can share. Parts
 // are not padded to chunks: damage to the padding would destroy a small part just as well.
+//
+// The header says 6 if the contents define secondary indexes, which only a cluster of version 6 can have. Their
+// entries are in no backup, because the storage nodes derive them from the records.
 package format

@@ -25,6 +25,7 @@ const (
 	// and Contents.Sparse.
 	formatPartitioned = 4
 	formatIndexed     = 5 // A file of formatIndexed is like one of formatPartitioned, and ends with an index.
+	formatDefinitions = 6 // A file of formatDefinitions is like one of formatIndexed, and has Contents.Definitions.
 
 	flagUndecided = 1 // The bit flagUndecided of a version's flags stores Version.Undecided.
 
@@ -133,10 +134,16 @@ type Contents struct {
 	// Indexed means that each tenant's part can be read by itself; see Index. Tenants must then be sorted. Release
 	// 0.4.0 cannot read such a file. The file's header stores this field.
 	Indexed bool `json:"-"`
+	// Definitions has the cluster's secondary indexes, oldest first, or those that apply to the tenant Only. An
+	// incremental backup repeats them all. They need Indexed, and release 0.5.0 cannot read a file that has any.
+	Definitions []coord.Index `json:"indexes,omitempty"`
 }
 
 // headerFormat returns the format in the file's header.
 func (c *Contents) headerFormat() uint32 {
+	if len(c.Definitions) > 0 {
+		return formatDefinitions
+	}
 	if c.Indexed {
 		return formatIndexed
 	}
@@ -326,6 +333,15 @@ func (d *fields) bytes(field string, most int) []byte {
 	b, size := protowire.ConsumeBytes(d.rest)
 	d.skip(size, len(b) <= most, field)
 	return slices.Clip(b)
+}
+
+// DefinitionOf returns a secondary index as a backup stores it.
+func DefinitionOf(x interface {
+	GetTenants() string
+	GetPrefix() string
+	GetFields() []string
+}) coord.Index {
+	return coord.Index{Tenants: coord.TenantPattern(x.GetTenants()), Prefix: x.GetPrefix(), Fields: x.GetFields()}
 }
 
 // LimitsOf returns a tenant's own limits as a backup stores them.

@@ -113,7 +113,7 @@ func readContents(file Ranges, size int64) (*Contents, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.header != formatIndexed {
+	if r.header < formatIndexed {
 		return nil, ErrNoIndex
 	}
 	_, err = r.Next()

@@ -63,10 +63,10 @@ func NewReader(r io.Reader) (*Reader, error) {
 	switch {
 	case b.header < formatQuorum:
 		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.header)
-	case b.header > formatIndexed:
+	case b.header > formatDefinitions:
 		return nil, fmt.Errorf(
 			"%w: %d, but this release supports formats up to %d; use the newer release that wrote the file",
-			ErrUnknownFormat, b.header, formatIndexed)
+			ErrUnknownFormat, b.header, formatDefinitions)
 	}
 	b.sum.Write(header)
 	b.offset = int64(headerBytes)
@@ -267,7 +267,7 @@ func (b *Reader) follow(x *Block) error {
 	switch x.Kind {
 	case KindContents:
 		b.contents = x.Contents
-		b.contents.Indexed = b.header == formatIndexed
+		b.contents.Indexed = b.header >= formatIndexed
 		if b.contents.headerFormat() != b.header {
 			return b.damaged(fmt.Sprintf("the contents of format %d", b.contents.headerFormat()),
 				"those of format %d", b.header)

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/merge"
@@ -129,6 +130,10 @@ type Result struct {
 	// The reporter has received a line for each.
 	Created []string `json:"created_tenants,omitempty"`
 	Skipped []string `json:"skipped_tenants,omitempty"`
+	// CreatedIndexes lists the indexes that a whole restore has declared, and MissingIndexes those that another restore
+	// leaves to the user. The reporter has received a line for each.
+	CreatedIndexes []coord.Index `json:"created_indexes,omitempty"`
+	MissingIndexes []coord.Index `json:"missing_indexes,omitempty"`
 
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
@@ -197,6 +202,11 @@ func Run(
 	if targets, err = r.admit(ctx, targets); err != nil {
 		return nil, err
 	}
+	if r.isWhole() {
+		if err := r.declareIndexes(ctx); err != nil {
+			return nil, err
+		}
+	}
 
 	r.Start = time.Now()
 	hide := r.reporter.Show(r)
@@ -204,6 +214,12 @@ func Run(
 	hide()
 	if err != nil {
 		return nil, r.interrupted(err)
+	}
+	if !r.isWhole() {
+		// The keys are restored, so a lack of advice is no failure.
+		if err := r.nameMissingIndexes(ctx, targets); err != nil {
+			reporter.Printf("warning: indexes of the backup may be missing here: %s", conn.Describe(err))
+		}
 	}
 	if r.Store != nil && len(r.result.Missing) == 0 {
 		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.Path))

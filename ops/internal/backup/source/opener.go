@@ -11,6 +11,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/objectstore"
@@ -109,7 +110,7 @@ func (o *Opener) Peek(ctx context.Context, path string) (*format.Contents, error
 	if info, err := os.Stat(path); path == "-" || (err == nil && !info.Mode().IsRegular()) {
 		return nil, fmt.Errorf("%s is not a regular file", path) // A pipe can be read only once.
 	}
-	brief := &Opener{identities: o.identities}
+	brief := &Opener{Store: o.Store, Manifests: o.Manifests, identities: o.identities}
 	defer brief.Close()
 	file, _, err := brief.open(ctx, path)
 	if err != nil {
@@ -124,6 +125,18 @@ func (o *Opener) Peek(ctx context.Context, path string) (*format.Contents, error
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return first.Contents, nil
+}
+
+// Definitions returns the secondary indexes of a verified backup, also if Verify had no need to open its data.
+func (o *Opener) Definitions(ctx context.Context, b *File) ([]coord.Index, error) {
+	if m := o.Manifests[b.Path]; m == nil || !m.HasDefinitions || len(b.Contents.Definitions) > 0 {
+		return b.Contents.Definitions, nil
+	}
+	contents, err := o.Peek(ctx, b.Path)
+	if err != nil {
+		return nil, err
+	}
+	return contents.Definitions, nil
 }
 
 // open returns a reader for verifying a backup, and a function that reopens the backup.

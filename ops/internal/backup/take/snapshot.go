@@ -40,6 +40,11 @@ func (b *backupJob) begin(ctx context.Context) error {
 		ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant,
 		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss, Indexed: true,
 	}
+	for _, defined := range begun.GetIndexes() {
+		if x := format.DefinitionOf(defined); c.Only == "" || x.Tenants.Match(c.Only) {
+			c.Definitions = append(c.Definitions, x)
+		}
+	}
 	b.contents = c
 	b.snapshot = begun.GetSnapshot()
 	if len(b.snapshot) > 0 {
