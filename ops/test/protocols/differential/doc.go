@@ -3,4 +3,6 @@
 // What a generator tolerates is a difference, and must be in ops/docs/redis-commands.md.
 //
 // The reference is Redis 8.8 or later. PAIRDB_TEST_REDIS names its redis-server; the default is the one on the PATH.
+//
+// Likewise, the package compares random queries on JSON documents with those of Postgres on jsonb.
 package differential
