@@ -16,7 +16,7 @@ BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README + CLIENTS)
 
 
 @pytest.mark.parametrize(
-    "code", BLOCKS, ids=["tour", "transact", "parts", "service", "asyncio", "codec", "tests", "mixed_reads"]
+    "code", BLOCKS, ids=["tour", "transact", "parts", "query", "service", "asyncio", "codec", "tests", "mixed_reads"]
 )
 def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsys: pytest.CaptureFixture[str]) -> None:
     """Each block prints what the comments of its print calls say."""

@@ -6,12 +6,13 @@ import { invalid } from "./errors.js";
 export const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
 export const fitsHeader = (text: string) => !/^ | $|[\0-\x1f\x7f]/.test(text);
 
-type Rule = readonly [want: string, holds: (value: any) => unknown];
+export type Rule = readonly [want: string, holds: (value: any) => unknown];
 
 export const TEXT: Rule = ["well-formed text", (v) => typeof v === "string" && v.isWellFormed()];
 export const FUNCTION: Rule = ["a function", (v) => typeof v === "function"];
 export const ITERABLE: Rule = ["an iterable other than text", (v) => typeof v === "object" && v?.[Symbol.iterator]];
 export const PAIR: Rule = ["[key, value]", (v) => Array.isArray(v) && v.length === 2];
+export const FIELD_LIST: Rule = ["an array of fields", (v) => Array.isArray(v) && Array.from(v).every(TEXT[1])];
 // A URL cannot have these segments, even with escapes.
 export const TENANT: Rule = ['text other than "", "." and ".."', (v) => TEXT[1](v) && !["", ".", ".."].includes(v)];
 const optional = ([want, holds]: Rule): Rule => [want, (v) => v === undefined || holds(v)];
@@ -45,6 +46,9 @@ const yes: Rule = ["true", (v) => v === true];
 const call = { signal: optional(["an AbortSignal", (v) => typeof v?.aborted === "boolean"]), timeout };
 const bounds = { prefix: text, start: text, end: text, reverse: flag, limit };
 const listing = { ...call, ...bounds, after: text };
+const count = { ...call, prefix: TEXT, where: value, scan: flag };
+const query = { ...count, orderBy: either(name, FIELD_LIST), reverse: flag, limit };
+const index = { ...call, tenants: name };
 const transact = { ...call, idempotent: flag };
 const commit = { ...transact, idempotencyKey };
 const remove = { ...commit, consistency, ifPresent: flag, ifVersion: version };
@@ -72,6 +76,11 @@ export const FIELDS = {
   range: { ...listing, metadata: flag, atomic: flag },
   keys: { ...listing, delimiter: text, atomic: flag },
   stats: { ...listing, delimiter: text },
+  query,
+  queryPage: { ...query, limit: positiveLimit, cursor: text },
+  count,
+  createIndex: index,
+  deleteIndex: index,
   watch: { ...call, fromNow: flag, resumeToken: name },
   mirror: { ...call, onChange: callback },
   lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },

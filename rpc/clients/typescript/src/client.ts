@@ -2,12 +2,15 @@ import { checked, checkedDeletion, expect, FUNCTION, ITERABLE, TENANT } from "./
 import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
 import { commit, type Committed, increment, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
 import { invalid } from "./errors.js";
+import { createIndex, deleteIndex, type Index, type IndexOptions, listIndexes } from "./indexes.js";
 import { isData } from "./json.js";
 import { get, list, put, remove, stat, stats } from "./keys.js";
 import type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
 import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptions, withLease } from "./lease.js";
 import { Mirror, type MirrorOptions } from "./mirror.js";
 import type { CallOptions, ClientOptions, KeyOptions, WriteOptions } from "./options.js";
+import { count, query, queryPage } from "./query.js";
+import type { CountOptions, QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
 import { createTenant, deleteTenant, getTenant, getTenantLimits, listTenants, setTenantLimits } from "./tenants.js";
 import type { CreateTenantOptions, Limits, Tenant, TenantLimits } from "./tenants.js";
 import { type Transaction, type TransactOptions, Transactor } from "./transact.js";
@@ -173,6 +176,33 @@ export class Client implements Disposable {
   }
 
   /**
+   * Yields the entries whose JSON values meet all conditions, and fetches pages as needed. Fails with `INDEX_NOT_FOUND`
+   * if no index fits. A key can be missing or appear twice while a write to its indexed fields is running or in doubt.
+   *
+   * @example
+   * db.query({ prefix: "order/", where: { status: "open", cents: { ">=": 5000 } }, orderBy: "placed", limit: 20 });
+   */
+  async *query(options: QueryOptions): AsyncGenerator<Entry, void> {
+    yield* query(this.#transport, checked("query", options, arguments[1]));
+  }
+
+  /**
+   * Returns the next `limit` entries of a query. Only the last page has fewer, and it may have none.
+   * If the timeout ends first, the call fails.
+   */
+  async queryPage(options: QueryPageOptions): Promise<QueryPage> {
+    return queryPage(this.#transport, checked("queryPage", options, arguments[1]));
+  }
+
+  /**
+   * Returns how many entries a query finds. That visits them all, and fails rather than count only a part.
+   * `timeout` limits the whole count. Without it, the client's timeout applies to each request.
+   */
+  async count(options: CountOptions): Promise<number> {
+    return count(this.#transport, checked("count", options, arguments[1]));
+  }
+
+  /**
    * Yields the existing keys with a prefix, and then the newest state of each key that changes, at least once.
    * Intermediate states may be skipped. After its first update, the watch outlasts any outage without missing a change.
    * Leaving the loop ends the watch.
@@ -239,6 +269,24 @@ export class Client implements Disposable {
    */
   async deleteTenant(id: string, options: CallOptions = {}): Promise<string[]> {
     return deleteTenant(this.#transport, id, checked("call", options, arguments[2]));
+  }
+
+  /**
+   * Declares an index unless it exists, and waits until queries can use it. That needs the role `admin`.
+   * Without `timeout`, the call waits as long as the build takes. The build outlasts the call.
+   */
+  async createIndex(prefix: string, fields: readonly string[], options: IndexOptions = {}): Promise<Index> {
+    return createIndex(this.#transport, prefix, fields, checked("createIndex", options, arguments[3]));
+  }
+
+  /** Returns the indexes of all tenants, with the progress of each storage node. */
+  async listIndexes(options: CallOptions = {}): Promise<Index[]> {
+    return listIndexes(this.#transport, checked("call", options));
+  }
+
+  /** Deletes the index that `createIndex` has declared with the same arguments, or fails with `INDEX_NOT_FOUND`. */
+  async deleteIndex(prefix: string, fields: readonly string[], options: IndexOptions = {}): Promise<void> {
+    return deleteIndex(this.#transport, prefix, fields, checked("deleteIndex", options, arguments[3]));
   }
 
   /**

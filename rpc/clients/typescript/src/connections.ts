@@ -87,6 +87,7 @@ export class Connections {
         resolve({ status: chunks.statusCode!, header: (name) => chunks.headers[name]?.toString(), chunks });
         chunks.on("end", unsubscribe); // The connection then serves other requests.
       });
+      if (body && method === "DELETE") request.setHeader("Content-Length", body.length); // Node would leave it out.
       request.on("error", reject).end(body);
       const unsubscribe = scope.onAbort(() => request.destroy());
     });

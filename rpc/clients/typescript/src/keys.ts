@@ -61,7 +61,7 @@ export interface Stat {
 /** What a page says about a key or folder. */
 type Row = EntryBody & { key: string; size?: number; folder?: boolean };
 
-interface Page {
+export interface Page {
   keys: string[];
   prefixes?: string[];
   values?: string[];
@@ -73,9 +73,9 @@ interface Page {
 /** The first page is small, because the caller may want only the first keys. */
 const FIRST_PAGE_SIZE = 16;
 const PAGE_GROWTH = 8;
-const PAGE_SIZE = 1000;
+export const PAGE_SIZE = 1000;
 /** The largest page that a shared request returns. */
-const SHORT_PAGE_SIZE = 128;
+export const SHORT_PAGE_SIZE = 128;
 /** The key goes into the query, because libraries and proxies rewrite the paths of keys such as `..`. */
 const PATH = "keys/";
 
@@ -102,17 +102,15 @@ export async function remove(transport: Transport, key: string, options: DeleteO
 }
 
 /** Lists a range page by page. */
-export async function* list(
+export function list(
   transport: Transport,
   options: KeysOptions,
   wanted: { values?: boolean; metadata?: boolean | undefined } = {},
 ): AsyncGenerator<Row, void> {
-  const { prefix, start, end, reverse, limit = Infinity } = options;
+  const { prefix, start, end, reverse, limit } = options;
   const [after, delimiter] = [options.after || undefined, options.delimiter || undefined];
   const include = { include_values: wanted.values, include_metadata: wanted.metadata || undefined };
-  let page_token: string | undefined;
-  let size = limit <= PAGE_SIZE ? limit : FIRST_PAGE_SIZE;
-  for (let left = limit; left > 0; size = Math.min(PAGE_GROWTH * size, PAGE_SIZE, left)) {
+  return paged(limit, async (size, page_token) => {
     const query = { prefix, start, end, reverse, after, delimiter, ...include, page_size: size, page_token };
     const subject = prefix || start || "";
     // A listing that needs further pages is long or has large values, and a shared request would cut its pages short.
@@ -120,15 +118,28 @@ export async function* list(
     const call = short ? () => ({ op: "list", ...query }) : undefined;
     const read = readJson<Page>;
     const page: Page = await transport.send({ method: "GET", path: "keys", query, subject, call, read }, options);
-    const rows = rowsOf(page, reverse);
-    yield* rows;
-    left -= rows.length;
-    if (!(page_token = page.next_page_token)) return;
+    return [rowsOf(page, reverse), page.next_page_token];
+  });
+}
+
+/** Yields up to `limit` items, and fetches their pages as needed. */
+export async function* paged<T>(
+  limit = Infinity,
+  fetchPage: (size: number, token: string | undefined) => Promise<[items: T[], next: string | undefined]>,
+): AsyncGenerator<T, void> {
+  let token: string | undefined;
+  let size = limit <= PAGE_SIZE ? limit : FIRST_PAGE_SIZE;
+  for (let left = limit; left > 0; size = Math.min(PAGE_GROWTH * size, PAGE_SIZE, left)) {
+    const [items, next] = await fetchPage(size, token);
+    yield* items;
+    if (!next) return;
+    left -= items.length;
+    token = next;
   }
 }
 
 /** Returns the keys and folders of a page, in the order of the listing. */
-function rowsOf({ keys, prefixes, values, types, metadata }: Page, reverse = false): Row[] {
+export function rowsOf({ keys, prefixes, values, types, metadata }: Page, reverse = false): Row[] {
   const rows: Row[] = keys.map((key, i) => ({ key, value: values?.[i], type: types?.[i], ...metadata?.[i] }));
   if (!prefixes) return rows;
   rows.push(...prefixes.map((key) => ({ key, folder: true })));

@@ -20,6 +20,8 @@ export interface Cluster extends AsyncDisposable {
   connect(options?: ClientOptions): Client;
   /** Creates a tenant and returns its client, so that tests without faults can share a cluster. */
   newTenant(tenant?: string): Promise<Client>;
+  /** Declares an index for all present and future tenants, and waits until queries can use it. */
+  createIndex(prefix: string, fields: readonly string[]): Promise<void>;
   /** Makes a storage node unreachable. With two stopped, there is no quorum. */
   stopNode(node: StorageNode): Promise<void>;
   startNode(node: StorageNode): Promise<void>;
@@ -71,6 +73,10 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Cluste
     async newTenant(tenant = `test-${randomUUID()}`) {
       await post(`http://${addresses.http}/v1/tenants`, JSON.stringify({ tenant_id: tenant }));
       return connect({ tenant });
+    },
+    async createIndex(prefix, fields) {
+      using admin = new Client({ addresses: addresses.http });
+      await admin.createIndex(prefix, fields, { tenants: "*" });
     },
     stopNode: (node) => dev(`nodes/${node}/stop`),
     startNode: (node) => dev(`nodes/${node}/start`),

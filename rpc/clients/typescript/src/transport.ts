@@ -57,8 +57,8 @@ interface Call<T> {
 export class Transport {
   readonly consistency: Consistency | undefined;
   readonly values: Values;
+  readonly tenant: string;
   readonly #options: ClientOptions;
-  readonly #tenant: string;
   readonly #pool: Pool;
   /** The lifetime of a handle. It is undefined in the client that owns the pool. */
   readonly #handle: Scope | undefined;
@@ -69,7 +69,7 @@ export class Transport {
     this.consistency = options.consistency;
     this.values = new Values(options.codec);
     this.#options = options;
-    this.#tenant = options.tenant ?? "default";
+    this.tenant = options.tenant ?? "default";
     this.#pool = borrowed ?? new Pool(options);
     this.#handle = borrowed && new Scope();
   }
@@ -100,7 +100,7 @@ export class Transport {
 
   /** Returns a name for a key that no key of another tenant has. */
   qualify(key: string): string {
-    return `${this.#tenant.length}:${this.#tenant}${key}`;
+    return `${this.tenant.length}:${this.tenant}${key}`;
   }
 
   timeout(options: CallOptions): number {
@@ -166,7 +166,7 @@ export class Transport {
   async #attempt<T>(call: Call<T>, shared: boolean): Promise<{ result: T } | undefined> {
     const { request, scope } = call;
     const places = shared ? this.#pool.gathered : this.#pool.single;
-    if (!request.urgent) await places.acquire(this.#tenant, scope);
+    if (!request.urgent) await places.acquire(this.tenant, scope);
     try {
       const token = await this.#pool.tokens.get(scope, this.#rejected);
       const searching = !call.to && !scope.reason && this.#pool.coordinators.refresh(scope);
@@ -177,7 +177,7 @@ export class Transport {
       }
       return await this.#exchange(call, shared, token);
     } finally {
-      if (!request.urgent) places.release(this.#tenant);
+      if (!request.urgent) places.release(this.tenant);
     }
   }
 
@@ -189,7 +189,7 @@ export class Transport {
     // The coordinator gives up a little before the client does, and can then often report a certain outcome.
     const left = Math.min(scope.left, 3_600_000);
     const timeout_ms = Math.max(1, Math.floor(left - slackOf(left) / 2));
-    const envelope = { tenant: this.#tenant, token: token.text, timeout_ms, traceparent: call.traceparent };
+    const envelope = { tenant: this.tenant, token: token.text, timeout_ms, traceparent: call.traceparent };
     const favorite = request.favorite ?? coordinators.favorite(contends);
     using exchange = new Scope(scope);
     const inFlight = gathered.holders + single.holders;
@@ -205,6 +205,10 @@ export class Transport {
       if (!reply) return undefined;
       if (reply.follow) coordinators.contention.report(contends, reply.follow);
       if (reply.error?.late_stamp) connections.stamps.pause();
+      if (request.since && reply.error?.message.startsWith("no such route")) {
+        const message = `the call needs ${request.since}, but ${coordinator.url} is older`;
+        throw new PairDBError("UPGRADE_UNFINISHED", message, { outcome: "not_applied" });
+      }
       if (reply.error || reply.status! >= 300) throw rejectionOf(reply, coordinator);
       const result = request.read(reply, attempt);
       coordinator.trust();
@@ -293,4 +297,10 @@ function blamesCoordinator(error: PairDBError): boolean {
   if (error.reason === "CANCELED") return error.cause instanceof Error && error.cause.name === "TimeoutError";
   const unfit = hasReason(error, "QUORUM_NOT_REACHED", "SHUTTING_DOWN", "STARTING");
   return unfit || hasReason(error, "UNAVAILABLE", "UNEXPECTED_RESPONSE", "DEADLINE_EXCEEDED");
+}
+
+/** Returns a function that gives each request of a call what is left of the call's timeout, if it has one. */
+export function sharingTimeout({ signal, timeout }: CallOptions): () => CallOptions {
+  const began = performance.now();
+  return () => ({ signal, timeout: timeout && Math.max(began + timeout - performance.now(), 0) });
 }

@@ -37,6 +37,8 @@ from ._errors import (
     DeadlineExceeded,
     Forbidden,
     IdempotencyKeyConflict,
+    IndexBuilding,
+    IndexNotFound,
     InvalidRequest,
     LeaseHeld,
     LeaseLost,
@@ -54,6 +56,7 @@ from ._errors import (
     Unauthenticated,
     Unavailable,
 )
+from ._indexes import Index, IndexProgress
 from ._keys import WriteResult
 from ._lease import AsyncLease, LeaseHolder
 from ._listing import Stat
@@ -94,6 +97,10 @@ __all__ = [
     "IfValue",
     "IfVersion",
     "Increment",
+    "Index",
+    "IndexBuilding",
+    "IndexNotFound",
+    "IndexProgress",
     "InvalidRequest",
     "KeyPart",
     "Lease",

@@ -17,16 +17,20 @@ def _integer(value: object) -> bool:
     return isinstance(value, int) and not isinstance(value, bool)
 
 
+def _texts(value: object) -> bool:
+    return isinstance(value, list | tuple) and all(map(_text, value))
+
+
 # A question mark allows None. Durations and values are checked when they are converted.
 _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
-    ("key prefix start end after delimiter name lease_value", "a string of valid Unicode", _text),
+    ("key prefix start end after delimiter name lease_value cursor?", "a string of valid Unicode", _text),
     ("lease tenant? holder? idempotency_key? resume_token?", "a string that is not empty", lambda v: _text(v) and v),
     ("version if_version", "the version of an entry", lambda v: _text(v) and re.fullmatch("[!#-~]+", v)),
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
-    ("metadata atomic include_values audit", "a bool", lambda v: isinstance(v, bool)),
+    ("metadata atomic include_values audit scan", "a bool", lambda v: isinstance(v, bool)),
     ("delta initial fencing_token min? max?", "an int", _integer),
     ("limit?", "an int of at least 0", lambda v: _integer(v) and v >= 0),
-    ("tenant_id", "a string that is not empty", lambda v: _text(v) and v),
+    ("tenant_id tenants?", "a string that is not empty", lambda v: _text(v) and v),
     ("replication_factor?", "a positive int", lambda v: _integer(v) and v > 0),
     ("partition_by", '"key", "tag" or "tenant"', lambda v: v in ("key", "tag", "tenant")),
     (
@@ -38,7 +42,9 @@ _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("expires_at?", "a datetime after 1970", lambda v: isinstance(v, datetime) and v.year > 1970),
     ("keys compare then otherwise", "a collection", lambda v: isinstance(v, Iterable) and not isinstance(v, str)),
     ("addresses", "at least one HOST:PORT or URL", lambda v: isinstance(v, Collection) and v and all(map(_text, v))),
-    ("values", "a mapping", lambda v: isinstance(v, Mapping)),
+    ("values where?", "a mapping", lambda v: isinstance(v, Mapping)),
+    ("order_by?", "a field, or a list of fields", lambda v: (_text(v) and v) or _texts(v)),
+    ("fields", 'a list of fields, such as ["status", "placed"]', _texts),
     ("margin?", "seconds or a timedelta", lambda v: isinstance(v, int | float | timedelta)),
     ("token?", "a string or a function", lambda v: isinstance(v, str) or callable(v)),
     ("function", "a function", callable),

@@ -8,7 +8,7 @@ from copy import copy
 from types import GenericAlias
 from typing import Any, Concatenate, ParamSpec, TypeVar, get_args
 
-from . import _batches, _commit, _keys, _lease, _listing, _tenants, _transact, _watch
+from . import _batches, _commit, _indexes, _keys, _lease, _listing, _query, _tenants, _transact, _watch
 from ._addresses import TLS, Address, File
 from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
@@ -154,6 +154,9 @@ class AsyncClient(_Base):
     keys = _method(_listing.keys)
     stats = _method(_listing.stats)
     stat = _awaiting(_listing.stat)
+    query = _method(_query.query)
+    query_page = _awaiting(_query.query_page)
+    count = _awaiting(_query.count)
     watch = _method(_watch.watch)
     mirror = _async_entering(_watch.mirror)
     lease = _async_entering(_lease.lease)
@@ -165,6 +168,9 @@ class AsyncClient(_Base):
     set_tenant_limits = _awaiting(_tenants.set_tenant_limits)
     delete_tenant = _awaiting(_tenants.delete_tenant)
     list_tenants = _method(_tenants.list_tenants)
+    create_index = _awaiting(_indexes.create_index)
+    list_indexes = _awaiting(_indexes.list_indexes)
+    delete_index = _awaiting(_indexes.delete_index)
     close = _awaiting(Session.close)
 
     async def __aenter__(self: Self) -> Self:
@@ -312,6 +318,9 @@ class Client(_Base):
     keys = _iterating(_listing.keys)
     stats = _iterating(_listing.stats)
     stat = _blocking(_listing.stat)
+    query = _iterating(_query.query)
+    query_page = _blocking(_query.query_page)
+    count = _blocking(_query.count)
     watch = _iterating(_watch.watch)
     mirror = _entering(_watch.mirror, Mirror, lambda mirror: mirror)
     lease = _entering(_lease.lease, Lease, Lease)
@@ -323,6 +332,9 @@ class Client(_Base):
     set_tenant_limits = _blocking(_tenants.set_tenant_limits)
     delete_tenant = _blocking(_tenants.delete_tenant)
     list_tenants = _iterating(_tenants.list_tenants)
+    create_index = _blocking(_indexes.create_index)
+    list_indexes = _blocking(_indexes.list_indexes)
+    delete_index = _blocking(_indexes.delete_index)
     close = _blocking(Session.close)
 
     def transact(

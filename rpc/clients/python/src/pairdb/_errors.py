@@ -119,6 +119,18 @@ class TenantFrozen(PairDBError):
     reason = "TENANT_FROZEN"
 
 
+class IndexNotFound(PairDBError):
+    """No index fits the query, and the text shows the command that creates one. Or the named index does not exist."""
+
+    reason = "INDEX_NOT_FOUND"
+
+
+class IndexBuilding(PairDBError):
+    """Too few storage nodes have built the index so far."""
+
+    reason, temporary = "INDEX_BUILDING", True
+
+
 class QuotaExceeded(PairDBError):
     """The tenant stores as much as it may. Reads and deletes still work."""
 

@@ -152,6 +152,8 @@ def _encode(request: Request) -> bytes:
     if request.path in _MESSAGES:
         op, field = _MESSAGES[request.path]
         return b'%b,"%b":%b}' % (to_json(call | {"op": op}).removesuffix(b"}"), field, request.body or b"")
+    if request.path == "query" and request.body:  # The fields of its body belong into the call itself.
+        return b"%b,%b" % (to_json(call | {"op": "query"}).removesuffix(b"}"), request.body.removeprefix(b"{"))
     if request.body is not None:
         call["value"] = b64encode(request.body).decode()
     return to_json(call)

@@ -1,7 +1,7 @@
 """Listings of keys, values and metadata."""
 
 import math
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import partial
@@ -15,8 +15,8 @@ from ._http import Request, Response
 from ._session import Session
 from ._transact import transact
 
-_FIRST_PAGE_SIZE, _PAGE_GROWTH, _PAGE_SIZE = 16, 8, 1000
-_SHORT_PAGE_SIZE = 128
+_FIRST_PAGE_SIZE, _PAGE_GROWTH, PAGE_SIZE = 16, 8, 1000
+SHORT_PAGE_SIZE = 128
 """The largest page that a shared request returns."""
 _Item = Callable[[str, Any], T]
 
@@ -147,38 +147,48 @@ def _stat(name: str, body: Any) -> Stat:
     return Stat(name, body["version"], body["size"], moment(body["expires_at_ms"]), updated_at=updated_at)
 
 
-def _rows(query: dict[str, object], page: Any) -> list[tuple[str, Any]]:
+def rows(query: dict[str, object], page: Any) -> list[tuple[str, Any]]:
     """Return the keys and folders of a page in order, each with what the page says about it."""
     bodies = page.get("metadata") or [{} for _ in page["keys"]]
     if query.get("include_values"):
         for i, body in enumerate(bodies):
             body["value"], body["type"] = page["values"][i], page["types"][i] if page.get("types") else None
-    rows = list(zip(page["keys"], bodies, strict=True))
+    found = list(zip(page["keys"], bodies, strict=True))
     if page.get("prefixes"):
-        rows += [(name, None) for name in page["prefixes"]]
-        rows.sort(key=lambda row: row[0], reverse=bool(query["reverse"]))
-    return rows
+        found += [(name, None) for name in page["prefixes"]]
+        found.sort(key=lambda row: row[0], reverse=bool(query["reverse"]))
+    return found
 
 
-async def _list(
+def _list(
     session: Session, query: dict[str, object], limit: int | None, timeout: Duration | None, item: _Item[T]
 ) -> AsyncGenerator[T, None]:
     async def parse(response: Response) -> tuple[list[T], str | None]:
         page = response.json()
         if not page["ordered"] and (query["start"] or query["end"] or query["reverse"] or limit):
             raise error_for("UPGRADE_UNFINISHED", "listings have no order until the storage nodes have their index")
-        return [item(*row) for row in _rows(query, page)], page.get("next_page_token")
+        return [item(*row) for row in rows(query, page)], page.get("next_page_token")
 
-    left, token = math.inf if limit is None else limit, None
-    # The first page is small, because the caller may want only the first keys.
-    size = left if left <= _PAGE_SIZE else _FIRST_PAGE_SIZE
-    while left > 0:
-        page = {**query, "page_size": int(min(left, size)), "page_token": token}
+    def fetch(size: int, token: str | None) -> Awaitable[tuple[list[T], str | None]]:
+        page = {**query, "page_size": size, "page_token": token}
         request = Request("GET", "keys", page, subject=str(page.get("prefix") or page.get("start") or ""))
         # A listing that needs further pages is long or has large values. A shared request would cut its pages short.
-        request.short_listing = not token and size <= _SHORT_PAGE_SIZE
-        entries, token = await session.call(request, session.due(timeout), parse)
+        request.short_listing = not token and size <= SHORT_PAGE_SIZE
+        return session.call(request, session.due(timeout), parse)
+
+    return paged(limit, fetch)
+
+
+async def paged(
+    limit: int | None, fetch: Callable[[int, str | None], Awaitable[tuple[list[T], str | None]]]
+) -> AsyncGenerator[T, None]:
+    """Iterate over up to `limit` items. `fetch` takes a page's size and token, and also returns the next token."""
+    left, token = math.inf if limit is None else limit, None
+    # The first page is small, because the caller may want only the first keys.
+    size = left if left <= PAGE_SIZE else _FIRST_PAGE_SIZE
+    while left > 0:
+        entries, token = await fetch(int(min(left, size)), token)
         for entry in entries:
             yield entry
         left = left - len(entries) if token else 0
-        size = min(_PAGE_GROWTH * size, _PAGE_SIZE)
+        size = min(_PAGE_GROWTH * size, PAGE_SIZE)

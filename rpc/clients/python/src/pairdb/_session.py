@@ -269,6 +269,10 @@ class Session:
             uses_default = self.tenant is None and not request.path.startswith("/")
             if uses_default and error.reason in ("FORBIDDEN", "TENANT_NOT_FOUND"):
                 error.args = (f'{error.args[0]}; the client was given no tenant, so it uses "default"',)
+            if request.since and error.args[0].startswith("no such route"):
+                too_old = error_for("UPGRADE_UNFINISHED", f"the call needs {request.since}, but {address.url} is older")
+                too_old.outcome = "not_applied"
+                raise too_old from error
             raise
         address.report(healthy=True)
         return result

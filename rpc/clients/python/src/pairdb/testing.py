@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import uuid
+from collections.abc import Sequence
 from contextlib import closing
 from http.client import HTTPConnection
 from typing import Any
@@ -46,6 +47,11 @@ class Cluster:
         name = f"test-{uuid.uuid4().hex}"
         self._post("http", "v1/tenants", json.dumps({"tenant_id": name}))
         return name
+
+    def create_index(self, prefix: str, fields: Sequence[str]) -> None:
+        """Declare an index for all present and future tenants, and wait until queries can use it."""
+        with self.client() as admin:
+            admin.create_index(prefix, fields, tenants="*")
 
     def stop_node(self, node: str) -> None:
         """Make "storage-1", "storage-2" or "storage-3" unreachable. With two stopped, there is no quorum."""

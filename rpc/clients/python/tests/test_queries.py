@@ -1,0 +1,159 @@
+"""Queries and indexes."""
+
+import asyncio
+import re
+from collections.abc import Iterable
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from conftest import Connect, Relay, failure
+
+from pairdb import AsyncClient, Client, Entry, IndexBuilding, IndexNotFound, InvalidRequest
+from pairdb._errors import error_for
+from pairdb.testing import Cluster
+
+ROUTE = rb" /v1/tenants/[^/]+/([\w/]+)"
+ORDERS = {f"order/{i:02}": {"status": "paid" if i % 2 else "open", "placed": i} for i in range(50)}
+OPEN = {"status": "open"}
+
+
+@pytest.fixture
+def orders(blocking: Client) -> None:
+    blocking.put_many(ORDERS)
+    blocking.create_index("order/", ["status", "placed"])
+
+
+def placed(entries: Iterable[Entry]) -> list[int]:
+    return [entry.json()["placed"] for entry in entries]
+
+
+def shorten_pages(request: bytes) -> bytes:
+    """Lower a limit of two digits to 3, and keep the length of the body."""
+    return re.sub(rb'"limit":\d\d\b', b'"limit": 3', request)
+
+
+@pytest.mark.usefixtures("orders")
+def test_results_are_ordered_and_have_versions(db: Client) -> None:
+    assert placed(db.query("order/", OPEN, order_by=["placed"])) == list(range(0, 50, 2))
+    for order in db.query("order/", OPEN, order_by="placed", reverse=True, limit=2):
+        db.put(order.key, order.json() | {"status": "packed"}, if_version=order.version)
+    assert placed(db.query("order/", {"status": "packed"}, order_by="placed")) == [46, 48]
+    assert db.count("order/", {"status": {"in": {"open", "packed"}}, "placed": {">=": 40}}) == 5
+    assert list(db.query("order/", OPEN, limit=0)) == []
+    assert db.query_page("order/", {"status": "lost"}) == ([], None)
+
+
+@pytest.mark.usefixtures("orders")
+def test_only_the_last_page_is_short(connect: Connect, relay: Relay) -> None:
+    relay.requests = shorten_pages
+    db = connect(relay.address)
+    first, cursor = db.query_page("order/", OPEN, order_by="placed", limit=20)
+    assert len(relay.take(ROUTE)) > 1
+    last, cursor = db.query_page("order/", OPEN, order_by="placed", limit=20, cursor=cursor)
+    assert (placed(first), placed(last), cursor) == (list(range(0, 40, 2)), list(range(40, 50, 2)), None)
+
+
+def test_page_fails_at_its_deadline(blocking: Client, connect: Connect, relay: Relay) -> None:
+    blocking.put_many(ORDERS)
+    relay.requests = lambda data: b"" if b"page_token" in data else shorten_pages(data)
+    error = failure(connect(relay.address).query_page, "order/", scan=True, limit=20, timeout=0.2)
+    assert error.temporary
+
+
+def test_count_adds_up_all_pages_or_fails(blocking: Client, connect: Connect, relay: Relay) -> None:
+    def with_limit(request: bytes) -> bytes:
+        return request.replace(b'"prefix":"order/"', b'"limit":7        ')
+
+    blocking.put_many(ORDERS)
+    db = connect(relay.address)
+    relay.requests = with_limit
+    assert db.count("order/", OPEN, scan=True) == 25
+    assert len(relay.take(ROUTE)) > 1
+
+    relay.requests = lambda data: with_limit(data).replace(b"page_token", b"page_taken")
+    assert isinstance(failure(db.count, "order/", OPEN, scan=True), InvalidRequest)
+
+
+@pytest.mark.parametrize(
+    ("value", "equal", "near"),
+    [
+        (2**53 + 1, "9007199254740993", "9007199254740992"),
+        (Decimal("0.10000000000000000001"), "0.10000000000000000001", "0.1"),
+        (Decimal("1E+3"), "1000", '"1000"'),
+        (True, "true", "1"),
+        (None, "null", "0"),
+        (date(2026, 5, 1), '"2026-05-01"', '"2026-05-02"'),
+        (datetime(2026, 5, 1, 2, tzinfo=timezone(timedelta(hours=2))), '"2026-05-01T00:00:00Z"', '"2026-05-01"'),
+    ],
+)
+def test_native_values_compare_exactly(blocking: Client, value: object, equal: str, near: str) -> None:
+    blocking.put_many({"equal": f'{{"v":{equal}}}', "near": f'{{"v":{near}}}'})
+    assert [entry.key for entry in blocking.query("", {"v": value}, scan=True)] == ["equal"]
+
+
+@pytest.mark.parametrize("value", [float("nan"), Decimal("Inf"), datetime(2026, 5, 1), b"a", [1], {1: 1}, "\ud800"])
+def test_unclear_values_are_refused_by_their_field(value: object) -> None:
+    for condition in (value, {"<": value}, {"in": [value]}):
+        with pytest.raises(InvalidRequest, match="owner"):
+            Client("127.0.0.1:1").count("order/", {"owner": condition})
+
+
+@pytest.mark.parametrize(
+    "options", [{"limit": 0}, {"limit": -1}, {"limit": None}, {"where": []}, {"order_by": ""}, {"order_by": {"a"}}]
+)
+def test_unclear_options_are_refused(options: dict[str, Any]) -> None:
+    with pytest.raises(InvalidRequest, match=next(iter(options))):
+        Client("127.0.0.1:1").query_page("order/", **options)
+
+
+def test_index_is_created_listed_and_deleted(db: Client, tenant: str) -> None:
+    for _ in range(2):
+        assert db.create_index("order/", ["status"]).usable
+    (index,) = [index for index in db.list_indexes() if index.tenants == tenant]
+    assert (index.prefix, index.fields, len(index.nodes)) == ("order/", ("status",), 3)
+
+    db.delete_index(index.prefix, index.fields, tenants=index.tenants)
+    assert isinstance(failure(db.delete_index, "order/", ["status"]), IndexNotFound)
+    with pytest.raises(IndexNotFound, match="coordinator index create"):
+        db.count("order/", OPEN)
+
+
+def test_creation_waits_until_the_index_is_usable(connect: Connect, relay: Relay) -> None:
+    def building(response: bytes) -> bytes:
+        return response if b"GET /v1/indexes" in relay.sent else response.replace(b'"usable":true', b'"usable":null')
+
+    relay.responses = building
+    assert connect(relay.address).create_index("order/", ["status"]).usable
+    assert relay.take(rb"(\w+) /v1/indexes")[:2] == [b"POST", b"GET"]
+
+
+def test_building_index_is_a_temporary_error() -> None:
+    error = error_for("INDEX_BUILDING", "")
+    assert (type(error), error.temporary) == (IndexBuilding, True)
+
+
+def test_index_of_the_test_cluster_covers_new_tenants(cluster: Cluster) -> None:
+    cluster.create_index("post/", ["tags[]"])
+    with cluster.client(tenant=cluster.new_tenant()) as db:
+        db.put("post/1", {"tags": ["go", "sql"]})
+        assert db.count("post/", {"tags[]": "go"}) == 1
+
+
+@pytest.mark.usefixtures("orders")
+def test_short_queries_share_a_request(relay: Relay, tenant: str) -> None:
+    async def main() -> None:
+        async with AsyncClient(relay.address, tenant=tenant) as db:
+            (page, _), _ = await asyncio.gather(db.query_page("order/", OPEN, order_by="placed", limit=2), db.get("a"))
+            assert (placed(page), relay.take(ROUTE)) == ([0, 2], [b"batch/calls"])
+
+    asyncio.run(main())
+
+
+def test_coordinator_without_the_routes_is_named_as_too_old(connect: Connect, relay: Relay) -> None:
+    relay.requests = lambda data: re.sub(rb"/(query|indexes) ", b"/unknown ", data)
+    db = connect(relay.address)
+    for error in (failure(db.count, "order/"), failure(db.create_index, "order/", ["a"]), failure(db.list_indexes)):
+        assert error.reason == "UPGRADE_UNFINISHED"
+        assert "0.6.0" in str(error)

@@ -1,0 +1,62 @@
+// The conditions of a query as JSON. JSON.stringify would drop `undefined`, and turn a Map into {} and NaN into null,
+// so that the query would match other keys. The coordinator checks the names of fields and operators.
+
+import { expect, type Rule, tagOf, TEXT } from "./arguments.js";
+
+/** What a field can be compared with. A missing field equals `null`. */
+export type Operand = string | number | bigint | boolean | Date | null;
+
+/** Conditions on one field, all of which must hold. */
+export type Conditions = { readonly [operator in "=" | "!=" | "<" | "<=" | ">" | ">="]?: Operand } & {
+  readonly starts_with?: string;
+  readonly in?: readonly Operand[];
+};
+
+/** Maps fields such as `status`, `address.city` or `tags[]` to a value or to conditions. `undefined` is an error. */
+export type Where = Readonly<Record<string, Operand | Conditions>>;
+
+const FIELDS: Rule = ['a plain object such as { status: "open" }', isPlain];
+const LIST: Rule = ['an array, as in { in: ["open", "paid"] }', Array.isArray];
+const OPERAND: Rule = [
+  'text, a finite number, a bigint, a boolean, a Date or null, as in { "tags[]": "go", status: { in: ["open"] } }',
+  (v) => v === null || ["boolean", "bigint"].includes(typeof v) || Number.isFinite(v) || TEXT[1](v) || isTime(v),
+];
+
+export function encodeWhere(where: Where): string {
+  return encodeObject(expect("where", where, FIELDS), encodeField);
+}
+
+function encodeField(field: string, condition: unknown): string {
+  const what = `where: a value for the field ${JSON.stringify(field)}`;
+  function encodeOperand(value: unknown): string {
+    expect(what, value, OPERAND);
+    return typeof value === "bigint" ? String(value) : JSON.stringify(value);
+  }
+
+  if (!isPlain(condition)) return encodeOperand(condition);
+  return encodeObject(condition, (operator, value) => {
+    if (operator !== "in") return encodeOperand(value);
+    // Unlike map, Array.from visits the holes of an array.
+    return `[${Array.from(expect(what, value as unknown[], LIST), encodeOperand).join()}]`;
+  });
+}
+
+function encodeObject(object: object, encode: (name: string, value: unknown) => string): string {
+  const members = Object.entries(object).map(([name, value]) => {
+    return `${JSON.stringify(expect("where: a name", name))}:${encode(name, value)}`;
+  });
+  return `{${members.join()}}`;
+}
+
+/** Reports whether `Object.entries` shows all of a value: it has no class, no symbols and no hidden fields. */
+function isPlain(value: any): value is object {
+  if (tagOf(value) !== "Object") return false;
+  const parent = Object.getPrototypeOf(value);
+  const inherits = parent && (Object.getPrototypeOf(parent) || Object.keys(parent).length > 0);
+  return !inherits && Reflect.ownKeys(value).length === Object.keys(value).length;
+}
+
+/** Reports whether a value is a Date that RFC 3339 can express. Any other would compare as ordinary text. */
+function isTime(value: any): boolean {
+  return tagOf(value) === "Date" && value.getUTCFullYear() >= 0 && value.getUTCFullYear() <= 9999;
+}
