@@ -77,9 +77,13 @@ func TestGuideToTenants(t *testing.T) {
 		"127.0.0.1:51051", harness.FreeAddress(t),
 		"127.0.0.1:51080", harness.FreeAddress(t),
 	).Replace(readText(t, "../../../docs/tenants.md")))
+	followGuide(t, clone, eastGRPC, steps)
+}
 
+// followGuide runs the steps in one shell in dir, with a coordinator's gRPC address, and checks what each prints.
+func followGuide(t *testing.T, dir, address string, steps []guideStep) {
 	const separator = "--- end of step ---\n"
-	script := offlinePython + "export COORDINATOR_ADDR=" + eastGRPC + "\n"
+	script := offlinePython + "export COORDINATOR_ADDR=" + address + "\n"
 	for _, step := range steps {
 		script += step.commands
 		if strings.Contains(step.want, "error:") {
@@ -87,7 +91,7 @@ func TestGuideToTenants(t *testing.T) {
 		}
 		script += "\nprintf %s '" + separator + "'\n"
 	}
-	reader := startShell(t, clone, script+"wait")
+	reader := startShell(t, dir, script+"wait")
 	if err := reader.Wait(); err != nil {
 		t.Fatalf("%v\n%s", err, reader.output())
 	}
