@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
@@ -40,6 +41,7 @@ const workers = 12
 // TestUpgrade replaces every process in a random order, goes back, replaces them again, and
 // finishes the upgrade. No operation fails, and the history is linearizable. At the end,
 // ordered listings have the keys that any mix of builds has stored, and a backup is one moment.
+// A query is either refused or right, and an index can be created only after the finish.
 func TestUpgrade(t *testing.T) {
 	from := *oldProgram
 	to := harness.Program()
@@ -57,7 +59,7 @@ func TestUpgrade(t *testing.T) {
 
 	c := harness.StartCluster(t, harness.Shape{
 		Coordinators: 2, Nodes: 3, Join: true, Idempotency: "redis", Pool: 2, NoTLS: true, NoTokens: true,
-		Config: harness.QuickTimeouts, Program: from,
+		Config: harness.QuickTimeouts, HTTP: true, Program: from,
 	})
 	members := slices.Concat(c.Coordinators, c.Nodes)
 	awaitHealth(c)
@@ -70,6 +72,7 @@ func TestUpgrade(t *testing.T) {
 	l.Run(workers, 0, append(registers, l.Increments(all), l.AutomaticIncrements(all), l.Transfers(all, 200))...)
 	listed := &listing{t: t, client: all}
 	listed.add()
+	storeOrders(t, all)
 	share := *operations/(4*processes*workers) + 1
 	roll := func(what, program string, after func(replaced int)) {
 		for n, i := range order.Perm(processes) {
@@ -81,8 +84,20 @@ func TestUpgrade(t *testing.T) {
 		}
 		t.Logf("%s: %d operations so far", what, l.Done.Load())
 	}
+	checkQueries := func() {
+		for _, m := range c.Coordinators {
+			if slices.Contains(m.Launcher, to) {
+				checkOnlyScans(m)
+			} else {
+				checkNoQueries(m)
+			}
+		}
+	}
 	// A finish in a mixed cluster must change nothing, or the rollback would fail.
 	rejected := func(replaced int) {
+		if before < uint32(coord.ClusterVersion6) {
+			checkQueries()
+		}
 		if s := status(c); replaced < processes && s.GetTargetClusterVersion() > before {
 			_, stderr, code := c.Coordinators[replaced%2].Command("upgrade", "finish")
 			if code == 0 || !strings.Contains(stderr, "supports only") {
@@ -106,7 +121,12 @@ func TestUpgrade(t *testing.T) {
 		t.Fatalf("the cluster has version %d, want %d", now, target)
 	}
 	listed.check()
-	roll("restarted", to, func(int) { listed.check() })
+	c.Coordinators[0].Run(strings.Fields(createIndex)...)
+	must.Succeed(t, queryOrders(c.Coordinators[1].Endpoint, false))
+	roll("restarted", to, func(int) {
+		listed.check()
+		checkIndex(c.All())
+	})
 	if target > before {
 		for _, m := range []*harness.Member{c.Coordinators[1], c.Nodes[2]} {
 			m.Stop()

@@ -68,6 +68,7 @@ func checkBackup(t *testing.T, l *harness.Load, through *harness.Member) {
 	dev := harness.StartDev(t, "-data", t.TempDir())
 	t.Log(dev.Run("restore", file))
 	checkRestored(t, dev)
+	checkIndex(dev.Endpoint)
 }
 
 // checkRestored expects all stored keys, and no part of a transfer without the other.
