@@ -99,6 +99,7 @@ func TestFaults(t *testing.T) {
 			r := newRound(t, faults, seed)
 			r.startServers()
 			r.connect()
+			r.addTickets()
 			if partitioned() {
 				r.addNeighbours()
 				r.startBackups()

@@ -60,6 +60,7 @@ type round struct {
 
 	watches   []*faultWatch
 	libraries libraries
+	agents    []*agent
 
 	mu        sync.Mutex
 	outages   []*outage
@@ -171,6 +172,9 @@ func (r *round) run(ctx context.Context) {
 	r.load.Run(1, 500*time.Millisecond, judgedLater(func(_, n int) {
 		r.list([]string{registers, registersWith(n / 2)}[n%2])
 	}))
+	for _, a := range r.agents {
+		r.load.Run(1, 30*pause, judgedLater(func(_, _ int) { a.work(context.Background()) }))
+	}
 	for i, other := range r.neighbours {
 		rng := rand.New(rand.NewPCG(uint64(i), ^r.seed))
 		r.load.Run(1, 20*pause, judgedLater(func(_, _ int) { other.transfer(rng) }))
@@ -520,6 +524,7 @@ func (r *round) judge() {
 	r.load.History.Check(r.t)
 	r.judgeBank()
 	r.judgeRelay()
+	r.judgeQueries()
 	r.judgeNeighbours()
 	r.judgeLibraries()
 	if r.counted > 0 {
