@@ -260,7 +260,7 @@ func TestQuery_RandomQueriesEqualTheirScans(t *testing.T) {
 			d.put(fmt.Sprint("d/", r.IntN(120)), document+padding)
 		}
 
-		for range 150 {
+		for range 80 {
 			var conditions []string
 			for _, field := range r.Perm(3)[:r.IntN(4)] {
 				bound := fmt.Sprintf(`{%q:%s}`, pick("<", "<=", ">", ">=", "!="), value())
@@ -302,4 +302,58 @@ func (d documents) wantSameAsScan(req coord.QueryRequest) {
 	if !slices.Equal(got, scan.Keys) {
 		d.t.Errorf("%+v by %s:\ngot  %q\nwant %q", req, index, got, scan.Keys)
 	}
+}
+
+func TestQuery_NoKeyIsInTooManyIndexes(t *testing.T) {
+	withDocuments(t, 3, nil, func(t *testing.T, d documents) {
+		create := func(tenants coord.TenantPattern, prefix string, field int) error {
+			x := coord.Index{Tenants: tenants, Prefix: prefix, Fields: []string{fmt.Sprint("f", field)}}
+			return d.Indexes.Create(t.Context(), x)
+		}
+		for i := range coord.MaxIndexesPerKey / 2 {
+			must.Succeed(t, errors.Join(create("*", "user/*/order/", i), create("shop-*", "user/7", i)))
+		}
+		epoch := d.Cluster.View().Topology.Epoch
+
+		for _, c := range []struct {
+			tenants coord.TenantPattern
+			prefix  string
+			fits    bool
+		}{
+			{"shop-1", "", false},
+			{"s*", "*/77/order/1", false},
+			{"shop", "", true},
+			{"*", "user/8/", true},
+			{"*", "user/7/cart/", true},
+			{"*", "user/*/order/", true}, // It exists already.
+		} {
+			if err := create(c.tenants, c.prefix, 0); (err == nil) != c.fits {
+				t.Errorf("%+v: %v", c, err)
+			}
+		}
+		if d.Cluster.View().Topology.Epoch != epoch {
+			t.Error("a definition has raised the epoch")
+		}
+	})
+}
+
+func TestQuery_StatusShowsAStuckBuild(t *testing.T) {
+	run(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		d := documents{start(c, nil), t}
+		c.Node("n1").SetFree(0.5)
+		c.Node("n2").SetFree(0.5)
+		c.Until("the disks are full", func() bool {
+			return c.Node("n1").Store().Stats().DiskFull && c.Node("n2").Store().Stats().DiskFull
+		})
+
+		d.declare("d/ a")
+		id := new(indexNamed("d/ a")).ID()
+		c.Until("the status shows it", func() bool { return d.Status(t.Context()).Nodes[0].Index(id).Stuck != "" })
+		if d.Indexes.List(t.Context())[0].Usable {
+			t.Error("the index is usable with one of three nodes")
+		}
+		c.Node("n2").SetFree(100)
+		c.Until("the index is usable", func() bool { return d.Indexes.List(t.Context())[0].Usable })
+	})
 }

@@ -160,6 +160,11 @@ func TestVerdict(t *testing.T) {
 			"full disks", cluster(1, func(f *Facts) { f.Status.Nodes[0].DiskFull = true; outage(f, 1, 0, 1) }), Failing,
 			[]string{"disk full", "No key can be written", "Reads work."},
 		},
+		{
+			"stuck build",
+			cluster(3, func(f *Facts) { f.Status.Nodes[0].Indexes = []coord.IndexProgress{{Stuck: "I/O error"}} }),
+			Degraded, []string{"The build of an index is stuck on node storage-1: I/O error.", "index list"},
+		},
 		{"damaged", cluster(3, func(f *Facts) { f.Status.Nodes[0].DamagedShare = 0.25 }), Degraded,
 			[]string{"Node storage-1 has corrupt tables in 25 %", "rebuilt by itself"}},
 		{"foreign node", cluster(3, foreign), Degraded, []string{"Node storage-1 belongs to another cluster"}},

@@ -17,7 +17,7 @@ import (
 var accessRules = map[string]string{
 	"read": "ReadKeyValue BatchRead ListKeys ScanKeys WatchKeys GetLease WatchLease ListLeases ListHotKeys " +
 		"load-key-value get-value head-value batch-read list-keys watch-keys get-lease list-leases list-hot-keys " +
-		"GET:keys GET:keys/{key...} GET:leases GET:hot-keys",
+		"QueryKeys query-keys GET:keys GET:keys/{key...} GET:leases GET:hot-keys",
 	"write": "WriteKeyValue DeleteKeyValue IncrementKeyValue BatchWrite Pipeline Transact AcquireLease ReleaseLease " +
 		"store-key-value put-value delete-value increment transact batch-write batch-calls shared-calls " +
 		"acquire-lease renew-lease release-lease transaction PUT:keys/{key...} DELETE:keys/{key...}",
@@ -26,7 +26,7 @@ var accessRules = map[string]string{
 	"tenant": "multi exec discard unwatch ping info role time readonly readwrite select echo client command config " +
 		"script evalsha evalsha_ro",
 	"admin monitor backup tenant": "GetTenant GetTenantLimits get-tenant get-tenant-limits GET:limits",
-	"admin monitor backup":        "GetStatus ListTenants list-tenants",
+	"admin monitor backup":        "GetStatus ListTenants list-tenants ListIndexes list-indexes",
 	"admin monitor": "ListStorageNodes ListCoordinators ListMigrations GetMigrationStatus GetUpgradeStatus " +
 		"list-storage-nodes get-migration GET:events",
 	"admin backup":  "BeginBackup ExportVersions EndBackup RecordBackup",
@@ -34,6 +34,7 @@ var accessRules = map[string]string{
 	"admin": "CreateTenant UpdateReplicationFactor DeleteTenant SetTenantLimits RemoveStorageNode PlanNodeChange " +
 		"AcceptOlderDisks RecoverMetadata ApplyZones CancelMigration FinishUpgrade SwitchIdempotencyStore " +
 		"RepairReplicas CompactNodes ImportVersions UndoChanges Explain RevokeTokens ListRevocations " +
+		"CreateIndex DeleteIndex create-index delete-index " +
 		"SetTenant delete-tenant set-tenant-limits POST:v1/tenants PUT:limits POST:settings " +
 		"create-tenant set-replication-factor remove-storage-node POST:key POST:changes POST:trace",
 	"anyone": "GET:session",

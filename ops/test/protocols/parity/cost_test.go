@@ -352,6 +352,9 @@ func (c *grpcClient) costliest() []request {
 		costly("ListKeys", func(key string) result {
 			return call(c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{TenantId: tenant, Start: key, IncludeValues: true}))
 		}),
+		costly("QueryKeys", func(key string) result {
+			return call(c.stub.QueryKeys(c.ctx, &pb.QueryKeysRequest{TenantId: tenant, Prefix: key, Scan: true}))
+		}),
 		costly("ReadKeyValue that is cancelled", func(key string) result {
 			// The replica has received the call by then.
 			ctx, cancel := context.WithTimeout(c.ctx, 150*time.Microsecond)

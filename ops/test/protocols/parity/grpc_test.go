@@ -156,6 +156,8 @@ func fill(m protoreflect.Message, keys []string, value string) {
 			if f.Kind() == protoreflect.BytesKind { // The value of a lease is text, and has a limit of its own.
 				m.Set(f, protoreflect.ValueOfBytes([]byte(value)))
 			}
+		case "scan":
+			m.Set(f, protoreflect.ValueOfBool(true))
 		case "holder":
 			m.Set(f, text("holder"))
 		case "fencing_token":

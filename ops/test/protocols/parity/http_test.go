@@ -117,6 +117,7 @@ var httpExamples = map[string]struct {
 	"batch-write":   {ofKeys, "", `{"items":[{"key":"{key}","value":"{value in base64}"}]}`},
 	"batch-calls":   {ofKeys, "", `{"calls":[{"op":"put","key":"{key}","value":"{value in base64}"}]}`},
 	"list-keys":     {ofKeys, "?prefix={key}", ""},
+	"query-keys":    {ofKeys, "", `{"prefix":"{key}","scan":true}`},
 	"acquire-lease": {ofKeys, "", `{"holder":"holder"}`},
 	// Renewals have their own allowance.
 	"renew-lease":            {ofTenant, "", `{"holder":"holder","fencing_token":"1"}`},
@@ -128,6 +129,9 @@ var httpExamples = map[string]struct {
 	"get-tenant-limits":      {ofTenant, "", ""},
 	"list-hot-keys":          {ofTenant, "?prefix={key}", ""},
 	"create-tenant":          {ofCluster, "", `{"tenant_id":"{tenant}"}`},
+	"create-index":           {ofCluster, "", `{"tenants":"*","prefix":"","fields":["a"]}`},
+	"delete-index":           {ofCluster, "", `{"tenants":"*","prefix":"","fields":["a"]}`},
+	"list-indexes":           {ofCluster, "", ""},
 	"list-tenants":           {ofCluster, "", ""},
 	"set-tenant-limits":      {ofCluster, "", `{"concurrency":0}`},
 	"delete-tenant":          {ofCluster, "?confirm={tenant}&if_generation=9", ""},

@@ -28,6 +28,9 @@ type listedPage struct {
 
 	Prefixes []string
 	Metadata []*pb.KeyMetadata
+
+	Count, Visited int64
+	Index          string
 }
 
 // lister is a client of a protocol that lists ranges.
