@@ -42,6 +42,6 @@ type QueryPage struct {
 // QueryCost is the work for one page of a query.
 type QueryCost struct {
 	Visited int // Visited counts entries or names. The engine has charged for them, as for those of a listing.
-	Reads   int // Reads counts the keys that were read at quorum. The engine has charged only for their bytes.
-	Bytes   int // Bytes is the size of all other values that were fetched, for which the engine has not charged.
+	Reads   int // Reads counts the keys that were read at quorum. The caller charges for them, and for Bytes.
+	Bytes   int // Bytes is the size of the values that were fetched or read, whether they match or not.
 }

@@ -79,7 +79,7 @@ type NodeState struct {
 	SlowCommit   time.Duration // SlowCommit is Heartbeat.SlowCommit, or 0 without a connection to the node.
 	// Foreign is set if the node is Unavailable because the node holds the data of another cluster.
 	Foreign bool
-	Indexes []IndexProgress // Indexes is nil unless the node was asked.
+	Indexes []IndexProgress // Indexes is from the node's last description.
 }
 
 var errClockBehind = fmt.Errorf("%w: its clock is too far behind", ErrReplicaRejected)

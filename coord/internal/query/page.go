@@ -239,7 +239,11 @@ func (p *page) read(ctx context.Context, window []*candidate) error {
 	// A read trusts an expiry that lies before its start. A later one may have been extended meanwhile.
 	began := p.Cluster.Clock.Wall()
 	p.cost.Reads += len(window)
-	if err := p.Settle(ctx, p.Tenant, found, false); err != nil {
+	err := p.Settle(ctx, p.Tenant, found, false)
+	for i := range found {
+		p.cost.Bytes += len(found[i].Version.Value)
+	}
+	if err != nil {
 		return err
 	}
 

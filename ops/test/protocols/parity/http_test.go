@@ -173,7 +173,7 @@ func (c *httpClient) request(name, method, path, body string, scope scope) reque
 	isBatch := name == "batch-read" || name == "batch-write"
 	return request{
 		name: name, scope: scope, stores: strings.Contains(body, "{value"), several: isBatch,
-		writes: scope == ofKeys && method != "get" && method != "head" && name != "batch-read",
+		writes: scope == ofKeys && method != "get" && method != "head" && name != "batch-read" && name != "query-keys",
 		send: func(keys []string, value string) []result {
 			fill := func(text, key string) string {
 				return strings.NewReplacer("{tenant}", cluster.Tenant, "{key}", key, "{name}", key,

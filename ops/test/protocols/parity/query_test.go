@@ -72,7 +72,9 @@ func queriers(s *site, token string) map[string]querier {
 		"HTTP": func(where, fields string) (page listedPage, _ result) {
 			failed, body, _ := h.do(http.MethodPost, "/v1/tenants/"+cluster.Tenant+"/query",
 				`{"where":`+where+","+fields+"}", "Content-Type", "application/json")
-			must.Succeed(t, json.Unmarshal([]byte(body), &page))
+			if failed.reason == "" {
+				must.Succeed(t, json.Unmarshal([]byte(body), &page))
+			}
 			return page, failed
 		},
 		"gathered": func(where, fields string) (listedPage, result) {
