@@ -56,7 +56,7 @@ const (
 )
 
 // preemptedWait returns how long a phase waits for the other replicas after one replica has rejected the phase's
-// version because of a Paxos promise. Then the operation stops waiting, and deals with the competing update.
+// version because of a Paxos promise or a full disk. Then the operation stops waiting, and deals with that cause.
 func (p *ReplicaPlan) preemptedWait() time.Duration { return max(minPreemptedWait, p.durableTrip) }
 
 // nextHedge returns when a phase that has just hedged asks a further replica. By then the replicas already asked have

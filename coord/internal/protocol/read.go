@@ -54,6 +54,7 @@ type readPass struct {
 	askedForValue Set        // askedForValue are the replicas whose response includes the value.
 	votedLower    Set        // votedLower are the replicas whose vote in repairs is for a version below best.
 	withPromise   Set        // withPromise are the replicas that have reported a multi-key promise for the key.
+	triedReserves Set        // triedReserves are the full replicas on which the write-back was repeated.
 
 	// These fields sum up what the replicas have returned.
 	heads          [MaxTargets]coord.Head // heads[i] is the highest version that replica i has returned.

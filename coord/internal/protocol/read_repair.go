@@ -44,6 +44,13 @@ func (r *Read) repair(i int, fx *Effects) {
 	r.call(coord.CallApply, intent, PhaseRepair, i, fx)
 }
 
+// repairAgain forgets that replica i has rejected its repair, and repeats the repair.
+func (r *Read) repairAgain(i int, fx *Effects) {
+	r.repairs.tally.no = r.repairs.tally.no.without(i)
+	r.repairs.errs[i] = nil
+	r.repair(i, fx)
+}
+
 func (r *Read) repairReply(i int, err error, now Instant, fx *Effects) {
 	if err != nil {
 		r.repairs.fail(i, err)
@@ -61,6 +68,14 @@ func (r *Read) repairReply(i int, err error, now Instant, fx *Effects) {
 func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 	switch r.repairs.tally.verdict() {
 	case pending:
+		// Without the full replicas, the quorum may depend on a silent one.
+		if full := r.untriedReserves(); full != 0 {
+			waiting := r.giveUp.run(now, r.preemptedWait())
+			if !waiting {
+				r.useReserves(full, now, fx)
+			}
+			return
+		}
 		if !r.repairs.contested() {
 			r.giveUp = 0 // Any earlier rejection has been overcome.
 			return
@@ -84,6 +99,10 @@ func (r *Read) decideWriteBack(now Instant, fx *Effects) {
 		r.respond(fx)
 
 	case lost:
+		if full := r.untriedReserves(); full != 0 {
+			r.useReserves(full, now, fx)
+			return
+		}
 		// A replica that rejects because of a promise is healthy, so the read can still succeed.
 		if preempted, _, above := r.repairs.preempted(); preempted {
 			r.contend(above, now, fx)
@@ -113,9 +132,7 @@ func (r *Read) retryPreemptedRepairs(fx *Effects) {
 	for i := range r.Targets {
 		rejected := r.repairs.tally.no.has(i) && isPreempted(r.repairs.errs[i])
 		if rejected && r.committed() {
-			r.repairs.tally.no = r.repairs.tally.no.without(i)
-			r.repairs.errs[i] = nil
-			r.repair(i, fx)
+			r.repairAgain(i, fx)
 		}
 	}
 }

@@ -1,6 +1,10 @@
 package protocol
 
-import "github.com/pairdb/coordinator/coord"
+import (
+	"errors"
+
+	"github.com/pairdb/coordinator/coord"
+)
 
 // reserveFor returns why a version that operation m sends may use the disk space that a full replica keeps free.
 func reserveFor(m Machine, phase Phase) coord.Reserve {
@@ -17,13 +21,12 @@ func reserveFor(m Machine, phase Phase) coord.Reserve {
 
 // reserve returns why a read's write-back or proposal may use the disk space that a full replica keeps free.
 func (r *Read) reserve(phase Phase) coord.Reserve {
-	clientWaits := r.mode == ModeRead || (r.transfer != nil && r.transfer.Awaited)
 	switch {
-	case !clientWaits:
+	case !r.clientWaits():
 		return coord.ReserveNone // Repairs and migrations would use up the space that clients' reads need.
 	case phase == PhasePropose:
 		return r.proposer.reserve(true)
-	case r.stage == readWritingBack && r.repairs.lastResort(r.asks.outstanding()):
+	case r.stage == readWritingBack && r.triedReserves != 0:
 		return coord.ReserveForRead
 	}
 	return coord.ReserveNone
@@ -41,11 +44,34 @@ func (p *proposer) reserve(adds bool) coord.Reserve {
 	return coord.ReserveForRead
 }
 
-// lastResort reports whether q misses its quorum if the calls in flight fail and the silent replicas stay silent.
-// Only then may a read's write-back use the disk space that a full replica keeps free. Otherwise reads would copy
-// every new value to a single full replica.
-func (q *quorumCall) lastResort(silent Set) bool {
-	t := q.tally
-	t.no |= (q.asked | silent) &^ t.yes
-	return t.verdict() == lost
+// clientWaits reports whether a client's request depends on the read.
+func (r *Read) clientWaits() bool {
+	return r.mode == ModeRead || (r.transfer != nil && r.transfer.Awaited)
+}
+
+// untriedReserves returns the replicas that have rejected the write-back for a full disk, and may yet accept it into
+// the space that they keep free.
+func (r *Read) untriedReserves() Set {
+	if !r.clientWaits() {
+		return 0
+	}
+	var full Set
+	for i := range (r.repairs.tally.no &^ r.triedReserves).all() {
+		if errors.Is(r.repairs.errs[i], coord.ErrDiskFull) {
+			full = full.With(i)
+		}
+	}
+	return full
+}
+
+// useReserves repeats the write-back on full replicas, which may now use the space that they keep free. That is the
+// last resort, after the others have failed or stayed silent. Otherwise reads would copy every new value to a single
+// full replica.
+func (r *Read) useReserves(full Set, now Instant, fx *Effects) {
+	r.giveUp = 0
+	r.triedReserves |= full
+	for i := range full.all() {
+		r.repairAgain(i, fx)
+	}
+	r.decideWriteBack(now, fx) // Other rejections may still stand in the way.
 }

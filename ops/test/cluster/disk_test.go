@@ -611,6 +611,30 @@ func TestCatalog_OlderDiskOutlivesAllWitnesses(t *testing.T) {
 	}).run(t)
 }
 
+// The read learns only during its write-back that it cannot do without the full replica.
+func TestKV_ReadUsesTheReserveIfTheOtherReplicaFails(t *testing.T) {
+	for name, fault := range map[string]func(*cluster.Node){
+		"silent": func(n *cluster.Node) { n.SetReach(cluster.Silent) },
+		"error":  func(n *cluster.Node) { n.Intercept(cluster.OnlyCatalog{Replica: n.Store()}) },
+	} {
+		config := cluster.Config{Latency: 100 * time.Microsecond, Options: withoutHealing}
+		t.Run(name, scenario{config, func(c *cluster.Cluster) {
+			for _, n := range c.Nodes() {
+				n.SetFree(0.5)
+			}
+			time.Sleep(1100 * time.Millisecond) // A node measures its disk every second.
+			replicas := replicasOf(c, "k")
+			replicas[0].SetFree(2)
+			writeOnlyTo(c, replicas[0], "k", "v")
+			fault(replicas[2])
+
+			got, err := readKey(c, "k")
+			c.Must(err)
+			expect(c, "value", string(got.Value), "v")
+		}}.run)
+	}
+}
+
 // Two nodes cannot rebuild their index, because their disks are full.
 var listingsAvoidIncompleteIndex = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	keys := c.Fill("k", 10, "v")
