@@ -88,8 +88,7 @@ def test_each_call_ends_alone(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> 
             first, hasty, cancelled, slow, unanswered = calls
             assert (await first).version == "a"
             cancelled.cancel()
-            monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: time.monotonic() + 60)
-            monkeypatch.setattr("pairdb._gather.monotonic", asyncio.get_running_loop().time)
+            monkeypatch.setattr("pairdb._gather.monotonic", lambda: time.monotonic() + 60)
             with pytest.raises(pairdb.DeadlineExceeded, match="in_doubt"):
                 await hasty
             connections[0].sendall(b'{"index":3,"version":"b"}\n')

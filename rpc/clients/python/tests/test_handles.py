@@ -80,6 +80,8 @@ def test_each_tenant_gathers_without_the_route(relay: Relay, cluster: Cluster) -
 def test_stuck_tenant_leaves_room(connect: Connect, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pairdb._pool._MAX_REQUESTS", 1)
     monkeypatch.setattr("pairdb._pool._MAX_GATHERED_CALLS", 1)
+    # In a request that it shares with the put, a call of the stuck tenant would pass the relay.
+    monkeypatch.setattr("pairdb._gather._MAX_CALLS", 1)
     relay.requests = lambda data: b"" if b"/stuck/" in data else data
     db = connect(relay.address)
     with ThreadPoolExecutor(5) as threads:

@@ -7,6 +7,7 @@ import pytest
 from conftest import Connect, Relay, Serve, eventually
 
 from pairdb import Client
+from pairdb._http import POLL_SECONDS
 from pairdb.testing import Cluster
 
 
@@ -57,6 +58,8 @@ def test_call_leaves_a_dead_connection(connect: Connect, relays: list[Relay], mo
         return b"" if b"GET " not in data and sum(relay.sent.count(b"POST ") for relay in relays) < 2 else data
 
     monkeypatch.setattr("pairdb._session._MAX_PATIENCE_SECONDS", 0.1)
+    # A comparison voids the previous one's result. If each poll began one, the call would never see a result.
+    monkeypatch.setattr("pairdb._comparison._PAUSE_SECONDS", 4 * POLL_SECONDS)
     for relay in relays:
         relay.requests = lose_first
     assert connect([relay.address for relay in relays]).increment("n") == 1
