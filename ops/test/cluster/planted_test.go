@@ -125,6 +125,7 @@ func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 			tc.adjust(run)
 			return cluster.Try(t, run.Config, randomFaults(run, []cluster.Workload{tc.workload}))
 		}}
-		test.MustFind(t, mutant.Seeds(100), tc.bug)
+		// Only a few runs in a hundred find the first bug, and no seed does so every time.
+		test.MustFind(t, mutant.Seeds(1000), tc.bug)
 	}
 }
