@@ -65,7 +65,7 @@ func waitsForSyncs(req coord.NodeRequest) bool {
 	switch req.(type) {
 	case coord.ScanRequest, coord.ListRequest, coord.ClaimRangeRequest, coord.EndClaimsRequest, coord.GarbageRequest,
 		coord.JournalRequest, coord.IncarnationRequest, coord.ChecksumRequest, coord.ChangesRequest,
-		coord.StripRequest, coord.ClearRequest, coord.DiscardRequest, coord.HideRequest:
+		coord.StripRequest, coord.ClearRequest, coord.DiscardRequest, coord.HideRequest, coord.IndexRequest:
 		return true
 	}
 	return false

@@ -13,14 +13,14 @@ import (
 // WithoutIndex is a wrapper for Intercept that responds like a node whose index by name is never complete.
 type WithoutIndex struct{ coord.Replica }
 
-// Ask fails the listings by name.
+// Ask fails the listings by name, and those of secondary indexes, which are built from the names.
 func (r WithoutIndex) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
 	switch req := req.(type) {
 	case coord.ListRequest:
 		if req.Order != coord.ByToken {
 			return nil, coord.ErrIndexIncomplete
 		}
-	case coord.ClaimRangeRequest:
+	case coord.ClaimRangeRequest, coord.IndexRequest:
 		return nil, coord.ErrIndexIncomplete
 	}
 	return r.Replica.Ask(ctx, h, req)

@@ -284,7 +284,8 @@ func (OnlyCatalog) Do(call *coord.Call) { call.Finish(coord.ErrReplicaUnavailabl
 func (r OnlyCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (any, error) {
 	switch req.(type) {
 	case coord.ScanRequest, coord.ListRequest, coord.ClaimRangeRequest, coord.GarbageRequest,
-		coord.SnapshotRequest, coord.JournalRequest, coord.IncarnationRequest, coord.EndClaimsRequest:
+		coord.SnapshotRequest, coord.JournalRequest, coord.IncarnationRequest, coord.EndClaimsRequest,
+		coord.IndexRequest:
 		return nil, coord.ErrReplicaUnavailable
 	}
 	return r.Replica.Ask(ctx, h, req)
@@ -300,7 +301,7 @@ func WithoutGaps(node coord.Replica) coord.Replica {
 // ListFunc sends a listing to a node.
 type ListFunc = func(context.Context, coord.ListRequest) (coord.ScanPage, error)
 
-// AroundListings passes a request on to a node. A listing, with or without a claim, goes through around.
+// AroundListings passes a request on to a node. A listing of any kind goes through around.
 func AroundListings(
 	ctx context.Context, node coord.Asker, h coord.Header, req coord.NodeRequest,
 	around func(ctx context.Context, req coord.ListRequest, send ListFunc) (coord.ScanPage, error),
@@ -313,6 +314,10 @@ func AroundListings(
 	case coord.ClaimRangeRequest:
 		return around(ctx, req.ListRequest, func(ctx context.Context, list coord.ListRequest) (coord.ScanPage, error) {
 			return coord.Ask(ctx, node, h, coord.ClaimRangeRequest{ListRequest: list, Claim: req.Claim})
+		})
+	case coord.IndexRequest:
+		return around(ctx, req.ListRequest, func(ctx context.Context, list coord.ListRequest) (coord.ScanPage, error) {
+			return coord.Ask(ctx, node, h, coord.IndexRequest{ListRequest: list, Index: req.Index, Fixed: req.Fixed})
 		})
 	}
 	return node.Ask(ctx, h, req)

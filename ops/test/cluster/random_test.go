@@ -36,7 +36,7 @@ func TestRandomFaults(t *testing.T) {
 	}
 	eachRun(t, mostlyTogether, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
 		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants(),
-		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats())
+		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
@@ -57,7 +57,8 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 // TestRandomFaultsWithPartitions has more nodes than a partition has replicas. Half of the runs partition by tag.
 func TestRandomFaultsWithPartitions(t *testing.T) {
 	eachRun(t, withPartitions, cluster.Tags(), cluster.Listings(18), cluster.Ranges(), cluster.Registers(2, 9),
-		cluster.Watch(), sometimes(cluster.Backups()), cluster.Inserts(3), cluster.LoneTransactions())
+		cluster.Watch(), sometimes(cluster.Backups()), cluster.Inserts(3), cluster.LoneTransactions(),
+		cluster.Queries())
 }
 
 func withPartitions(run *randomRun) {
