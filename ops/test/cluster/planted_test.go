@@ -107,6 +107,26 @@ func TestPlantedBugs(t *testing.T) {
 		mutant.ReverseRepeatsBoundary, mutant.OverwriteKeepsHead)
 	plant(listingsAvoidIncompleteIndex, mutant.IncompleteIndexAnswers)
 	plant(isolatedCoordinatorStepsDown, mutant.IsolationIgnored)
+
+	plant(entriesFollowWrites, mutant.KeepsOldTerm, mutant.RoundSkipsIndex)
+	plant(entriesExpireWithTheirValues, mutant.KeepsOldHead, mutant.KeepsOldExpiry, mutant.ListsExpiredEntry)
+	plant(lockedKeysAreInTheirNewPlaces, mutant.LockHasNoMark, mutant.AbsentKeyHasNoMark, mutant.OnlyFilters,
+		mutant.PlacesBeyondPage)
+	plant(oneMarkIsEnough, mutant.DigestLacksMarks, mutant.SkipsMarked)
+	plant(crowdedKeyIsFoundOnce, mutant.SkipsCrowded, mutant.PlacesBeforePage)
+	plant(marksAndEntriesShareAnInstant, mutant.MarksEarlier, mutant.MarksLater)
+	plant(continuedPageKeepsItsMarks, mutant.ContinuationLosesMarks)
+	plant(valueBelongsToItsEntry, mutant.LaterValue)
+	plant(queryNeedsThreeOfFive, mutant.ScanNeedsTooFew, mutant.SkipsMinority)
+	plant(staleEntriesEndNoQuery, mutant.StretchOfLongestPage, mutant.KeepsPlace, mutant.ShortPageEnds)
+	plant(cursorFollowsTheLastResult, mutant.CursorPastCut)
+	plant(resultOfFailedPutLasts, mutant.TrustsLoneEntry)
+	plant(resultOfUndecidedRoundLasts, mutant.TrustsEntryOfRound)
+	plant(queryNeedsBothRings, mutant.ScanTrustsOldReplicas, mutant.SkipsByNewRing, mutant.TrustsEntryOfOldReplicas)
+	plant(lostDiskHidesNoKey, mutant.ReplacementVotes, mutant.SkipsByLostDisk)
+	plant(buildFollowsWrites, mutant.IdleWhileBuilding, mutant.BuildsFromOldRead)
+	plant(unbuiltIndexServesNoPart, mutant.ServesWhileBuilding)
+	plant(unknownIndexIsNotEmpty, mutant.UnknownIndexIsEmpty)
 }
 
 // TestPlantedBugsUnderRandomFaults shows that the random faults find bugs without being directed at them.
@@ -119,6 +139,7 @@ func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 	}{
 		{mutant.ScanTrustsOldReplicas, withPartitions, cluster.Inserts(3), "missed the key"},
 		{mutant.ExpiryIsNoChange, mostlyTogether, cluster.Seats(), "both paid for"},
+		{mutant.LockHasNoMark, withPartitions, cluster.Queries(), "must appear exactly once"},
 	} {
 		test := mutant.Test{Symptom: tc.symptom, Run: func(t *testing.T, seed uint64) error {
 			run := newRandomRun(seed)

@@ -403,3 +403,42 @@ const (
 	CheckIgnoresRestart Bug = "the check of a range compares the gaps of two incarnations"
 	GapIgnoresClaim     Bug = "a gap keeps growing in a range that a transaction has claimed"
 )
+
+// Secondary indexes on a node.
+const (
+	KeepsOldTerm        Bug = "a write leaves the index entry of the previous term"
+	KeepsOldHead        Bug = "an index entry keeps its head if its term stays"
+	KeepsOldExpiry      Bug = "an index entry keeps the expiry of the previous version"
+	RoundSkipsIndex     Bug = "a multi-key round changes no index entry"
+	LockHasNoMark       Bug = "a secondary index does not mark a locked key"
+	AbsentKeyHasNoMark  Bug = "a secondary index does not mark a locked key that is absent"
+	SkipsCrowded        Bug = "a secondary index does not mark a crowded key"
+	IdleWhileBuilding   Bug = "a secondary index ignores writes until it is complete"
+	BuildsFromOldRead   Bug = "a secondary index is built from records that have changed since they were read"
+	ServesWhileBuilding Bug = "a secondary index serves pages before it is built"
+	UnknownIndexIsEmpty Bug = "a secondary index that a node does not know reads as empty"
+	MarksEarlier        Bug = "a secondary index sends marks that are older than the page's entries"
+	MarksLater          Bug = "a secondary index sends marks that are newer than the page's entries"
+	DigestLacksMarks    Bug = "a secondary index sends no marks with a digest"
+)
+
+// Queries.
+const (
+	ContinuationLosesMarks   Bug = "a query drops the marks of a continued page"
+	StretchOfLongestPage     Bug = "a query continues after the end of the longest page"
+	SkipsMinority            Bug = "a query skips an entry that only a minority shows"
+	SkipsMarked              Bug = "a query counts a node with a mark as one that lacks the entry"
+	SkipsByNewRing           Bug = "a query skips an entry that the future replicas lack"
+	SkipsByLostDisk          Bug = "a query counts a lost disk as one that lacks the entry"
+	TrustsLoneEntry          Bug = "a query trusts an entry that only a minority shows"
+	TrustsEntryOfRound       Bug = "a query trusts the entry of an undecided round"
+	TrustsEntryOfOldReplicas Bug = "a query trusts an entry that only the old replicas show"
+	KeepsPlace               Bug = "a query returns a key that it has read in the place of an outdated entry"
+	OnlyFilters              Bug = "a query removes the entries of a marked key, and does not insert it"
+	PlacesBeforePage         Bug = "a query inserts a marked key that lies before the cursor"
+	PlacesBeyondPage         Bug = "a query inserts a marked key that lies beyond the stretch"
+	LaterValue               Bug = "a query pairs an entry with the value of a later version"
+	ListsExpiredEntry        Bug = "a query returns an entry that has expired"
+	CursorPastCut            Bug = "a query continues after its stretch, although the limit has cut that"
+	ShortPageEnds            Bug = "a query ends at a short page"
+)
