@@ -13,22 +13,15 @@ import (
 func (c *Cluster) Matching(req coord.QueryRequest) (keys []string) {
 	req.Tenant = cmp.Or(req.Tenant, Tenant)
 	req.Limit = cmp.Or(req.Limit, coord.MaxScanPage)
-	for {
-		var page coord.QueryPage
-		var err error
-		c.Until("the index is usable", func() bool {
-			page, err = c.Engine().Queries.Query(c.Context(), req)
-			return !errors.Is(err, coord.ErrIndexBuilding)
-		})
-		if err != nil {
+	c.Until("the index is usable", func() bool {
+		all, err := c.Query(req)
+		if err != nil && !errors.Is(err, coord.ErrIndexBuilding) {
 			c.Fatalf("the query %+v: %v", req, err)
 		}
-		keys = append(keys, page.Keys...)
-		if page.Next == nil {
-			return keys
-		}
-		req.After = page.Next
-	}
+		keys = all.Keys
+		return err == nil
+	})
+	return keys
 }
 
 // ExpectMatching checks that a query finds exactly some keys, in any order, both by an index and by a scan.
