@@ -110,7 +110,8 @@ func (l lostVersion) Ask(ctx context.Context, h coord.Header, req coord.NodeRequ
 }
 
 // A version is committed after a watch has given up on finding a higher one.
-var watchSeesLateCommit = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+// With random latencies, the watch might never get the report of n1, which it does not need.
+var watchSeesLateCommit = scenario{steadyCluster(), func(c *cluster.Cluster) {
 	c.Put("k", "old")
 	c.Node("n1").Intercept(lostVersion{c.Node("n1").Store()})
 	token := currentToken(c)
