@@ -17,6 +17,9 @@ type QueryRequest struct {
 	Limit      int          // Limit is the maximum number of keys, from 1 to MaxScanPage.
 	MaxVisited int          // A nonzero MaxVisited ends the page after about that many entries or names.
 	MaxBytes   int          // A nonzero MaxBytes lowers the limit for the keys and values of a page with several keys.
+
+	// Scheduler, unless nil, makes the parsing of large values wait for the tenant's turn, until the deadline.
+	Scheduler Scheduler
 }
 
 // QueryCursor is the place after which a query continues. It contains values, and so belongs in no log.

@@ -52,6 +52,9 @@ func (b *builder) work(ctx context.Context) (rest time.Duration, err error) {
 				return jobs.UntilWoken, err
 			}
 		}
+		if !advanced && failure == nil {
+			pass.Report(1) // The last build may have ended by a drop.
+		}
 		if !advanced {
 			return jobs.UntilWoken, failure
 		}

@@ -2,6 +2,7 @@ package engine_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -355,5 +356,24 @@ func TestQuery_StatusShowsAStuckBuild(t *testing.T) {
 		}
 		c.Node("n2").SetFree(100)
 		c.Until("the index is usable", func() bool { return d.Indexes.List(t.Context())[0].Usable })
+	})
+}
+
+// busyCores is a coord.Scheduler that has no turn to give.
+type busyCores struct{}
+
+func (busyCores) Compute(context.Context, string, time.Time, int, func()) error {
+	return coord.ErrOverloaded
+}
+
+func TestQuery_LargeValuesAreParsedInTheTenantsTurn(t *testing.T) {
+	withDocuments(t, 3, nil, func(t *testing.T, d documents) {
+		d.put("d/0", strings.Repeat(" ", coord.CheapBytes)+`{}`)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		req := coord.QueryRequest{Tenant: cluster.Tenant, Scan: true, Limit: 1, Scheduler: busyCores{}}
+		if page, err := d.Queries.Query(ctx, req); !errors.Is(err, coord.ErrOverloaded) {
+			t.Errorf("without a turn, the query finds %q, with error %v", page.Keys, err)
+		}
 	})
 }

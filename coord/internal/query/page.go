@@ -240,31 +240,44 @@ func (p *page) read(ctx context.Context, window []*candidate) error {
 	began := p.Cluster.Clock.Wall()
 	p.cost.Reads += len(window)
 	err := p.Settle(ctx, p.Tenant, found, false)
+
+	bytes := 0
+	p.sizeToCome /= 2 // The window for unknown values doubles, as long as they turn out to be small.
 	for i := range found {
-		p.cost.Bytes += len(found[i].Version.Value)
+		bytes += len(found[i].Version.Value)
+		p.sizeToCome = max(p.sizeToCome, len(found[i].Version.Value))
 	}
+	p.cost.Bytes += bytes
 	if err != nil {
 		return err
 	}
 
-	p.sizeToCome /= 2 // The window for unknown values doubles, as long as they turn out to be small.
-	for i, c := range window {
-		v := &found[i].Version
-		p.sizeToCome = max(p.sizeToCome, len(v.Value))
-		c.state = rejected
-		if !v.Live(began) || v.Type != coord.TypeString || !p.matches(v.Value) {
-			continue
+	decideAll := func() {
+		for i, c := range window {
+			p.decide(c, &found[i].Version, began)
 		}
-
-		if p.plan != nil {
-			name := coord.EntryName(p.document.Join(p.plan.free), c.key)
-			if c.name != "" && c.name != name {
-				continue // The entry is of another version. This one has its own entry, or a write has just moved it.
-			}
-			c.name = name
-		}
-		c.KeyMetadata = coord.KeyMetadata{Change: v.Change(), Size: len(v.Value), Expires: v.Expires}
-		p.accept(c, v.Value)
 	}
+	if deadline, ok := ctx.Deadline(); ok && p.Scheduler != nil && bytes > coord.CheapBytes {
+		return p.Scheduler.Compute(ctx, p.Tenant, deadline, bytes, decideAll)
+	}
+	decideAll()
 	return nil
+}
+
+// decide gives a candidate the version that a read has found.
+func (p *page) decide(c *candidate, v *coord.Version, now time.Time) {
+	c.state = rejected
+	if !v.Live(now) || v.Type != coord.TypeString || !p.matches(v.Value) {
+		return
+	}
+
+	if p.plan != nil {
+		name := coord.EntryName(p.document.Join(p.plan.free), c.key)
+		if c.name != "" && c.name != name {
+			return // The entry is of another version. This one has its own entry, or a write has just moved it.
+		}
+		c.name = name
+	}
+	c.KeyMetadata = coord.KeyMetadata{Change: v.Change(), Size: len(v.Value), Expires: v.Expires}
+	p.accept(c, v.Value)
 }

@@ -158,14 +158,17 @@ func (q *query) useIndex(ctx context.Context, v *cluster.View, tenant *coord.Ten
 	if err != nil {
 		return coord.QueryPage{}, err
 	}
-	for i, plan := range plans {
+
+	// While another index is left to try, no slow node is waited for. So those indexes get a second, patient attempt.
+	hasty := plans[:len(plans)-1]
+	for i, plan := range append(plans, hasty...) {
 		q.index = plan.index
 		if plan.selectsNothing() {
 			return coord.QueryPage{}, nil
 		}
 
 		entries := q.newPage(plan).newIndexScan(v, tenant)
-		entries.members.CanFallBack = i < len(plans)-1
+		entries.members.CanFallBack = i < len(hasty)
 		page, err := entries.fill(ctx, entries.next)
 		if !lacksIndex(err) {
 			return page, err

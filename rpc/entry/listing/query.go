@@ -48,6 +48,7 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 		return Matches{}, err
 	}
 	request.MaxBytes = maxBytes
+	request.Scheduler = l.Limiter
 
 	var page coord.QueryPage
 	err = l.inSlot(ctx, q.Tenant, 0, func(names int) (bytes int, err error) {
