@@ -109,9 +109,8 @@ func (c *Checker) update(
 	}
 
 	level := max(write.Level, coord.Quorum) // Paxos needs a majority, even if the default level is lower.
-	record := c.recordOf(r.IdempotencyKey, r.Stamp)
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r.Tenant, r.Key, record, update),
+		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r, update),
 		Level: level, Deadline: write.Deadline, Stamp: r.Stamp,
 	}
 	err = makeIdempotent(&request, r.IdempotencyKey, sent)

@@ -1,6 +1,7 @@
 package entry
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"time"
@@ -47,30 +48,22 @@ func growth(key string, found *coord.State, next *coord.Mutation) (need limit.Ne
 	return need
 }
 
-// growthWithEntries is growth, with the key's entries in secondary indexes. A short array can have hundreds, so
-// without them a tenant at its quota could grow by overwrites of equal size.
-func (c *Checker) growthWithEntries(tenant, key string, found *coord.State, next *coord.Mutation) limit.Need {
-	need := growth(key, found, next)
-	if next.Kind == coord.MutationNone {
-		return need
-	}
-	if found.Exists && found.Type == coord.TypeString {
-		need[limit.Data] -= c.entryBytes(tenant, key, found.Value)
-	}
-	if next.Kind == coord.MutationSet && next.Type == coord.TypeString {
-		need[limit.Data] += c.entryBytes(tenant, key, next.Value)
-	}
-	return need
+// entrySizer computes what the entries of a key's values in secondary indexes add to a tenant's storage. A short array
+// can have hundreds, so without them a tenant at its quota could grow by overwrites of equal size.
+// A nil entrySizer counts nothing.
+type entrySizer struct {
+	key     string
+	indexes []*coord.Index
+
+	// The request's own value is parsed in advance, because an update's function may run where all tenants wait for it.
+	sent      []byte
+	sentBytes int64
 }
 
-// maxParsedValue is the size up to which a coordinator counts a value's entries, on a goroutine that tenants may
-// share. A larger value outweighs its entries in any index, so it is enough that the nodes count them afterwards.
-const maxParsedValue = term.MaxEntriesBytes
-
-// entryBytes returns the size of a value's entries, or 0 if the tenant has no quota.
-func (c *Checker) entryBytes(tenant, key string, value []byte) (sum int64) {
-	if c.indexes == nil || len(value) == 0 || len(value) > maxParsedValue {
-		return 0
+// entrySizer returns nil for a key without indexes, and for a tenant without a quota.
+func (c *Checker) entrySizer(tenant, key string, sent []byte) *entrySizer {
+	if c.indexes == nil {
+		return nil
 	}
 	var covering []*coord.Index
 	for all, i := c.indexes(), 0; i < len(all); i++ {
@@ -79,12 +72,38 @@ func (c *Checker) entryBytes(tenant, key string, value []byte) (sum int64) {
 		}
 	}
 	if len(covering) == 0 || !c.limiter.MayHaveQuota(tenant) {
+		return nil
+	}
+
+	s := &entrySizer{key: key, indexes: covering}
+	s.sentBytes = s.bytesOf(sent)
+	s.sent = sent
+	return s
+}
+
+func (s *entrySizer) bytesOf(value []byte) (sum int64) {
+	if s == nil {
 		return 0
 	}
-	for _, entries := range new(term.Document).EntriesIn(covering, key, value) {
-		sum += entries.Bytes(key)
+	if bytes.Equal(value, s.sent) {
+		return s.sentBytes
+	}
+	for _, entries := range new(term.Document).EntriesIn(s.indexes, s.key, value) {
+		sum += entries.Bytes(s.key)
 	}
 	return sum
+}
+
+// growth is the function growth, with the entries.
+func (s *entrySizer) growth(key string, found *coord.State, next *coord.Mutation) limit.Need {
+	need := growth(key, found, next)
+	if found.Exists && found.Type == coord.TypeString && next.Kind != coord.MutationNone {
+		need[limit.Data] -= s.bytesOf(found.Value)
+	}
+	if next.Kind == coord.MutationSet && next.Type == coord.TypeString {
+		need[limit.Data] += s.bytesOf(next.Value)
+	}
+	return need
 }
 
 // leaseValueGrows reports whether a change makes the value longer that the holder has published with a lease.
@@ -141,7 +160,7 @@ func (r recordCharge) addTo(need limit.Need, deletes bool) limit.Need {
 
 // maxNeed returns the most that a request and its record add to a tenant's storage. bytes is the value's size.
 func (c *Checker) maxNeed(r *KeyRequest, bytes int) limit.Need {
-	bytes += int(c.entryBytes(r.Tenant, r.Key, r.Value))
+	bytes += int(c.entrySizer(r.Tenant, r.Key, nil).bytesOf(r.Value))
 	return c.recordOf(r.IdempotencyKey, r.Stamp).addTo(maxGrowth(r.Key, bytes, r.Delete), r.Delete)
 }
 
@@ -166,7 +185,10 @@ func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error 
 
 // withinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
 // A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
-func (c *Checker) withinLimits(tenant, key string, record recordCharge, update coord.UpdateFunc) coord.UpdateFunc {
+func (c *Checker) withinLimits(r *KeyRequest, update coord.UpdateFunc) coord.UpdateFunc {
+	tenant, key := r.Tenant, r.Key
+	record := c.recordOf(r.IdempotencyKey, r.Stamp)
+	entries := c.entrySizer(tenant, key, r.Value)
 	var quota payment // The engine may call the function several times, but the request pays only once.
 	return func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
@@ -179,7 +201,7 @@ func (c *Checker) withinLimits(tenant, key string, record recordCharge, update c
 			}
 		}
 
-		need := record.addTo(c.growthWithEntries(tenant, key, &found, &next), next.Kind == coord.MutationDelete)
+		need := record.addTo(entries.growth(key, &found, &next), next.Kind == coord.MutationDelete)
 		if _, rejected := response.(*rejectedError); rejected && record.bytes > 0 {
 			// The idempotency record of a failed condition contains the current value.
 			need[record.part] += int64(len(EncodeResponse(response)))
@@ -206,8 +228,9 @@ func (c *Checker) growsTooLarge(found *coord.State, next *coord.Mutation) bool {
 // prepareQuota makes sure that an update's quota check will see current sizes of the old value and of the tenant's
 // data. The tenant must have a quota.
 func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
-	size := int64(len(r.Value)) + g.Checker.entryBytes(r.Tenant, r.Key, r.Value)
-	update.NeedsValue = update.NeedsValue || size > coord.ShortValueBytes
+	// Only a short value without entries is sure to need less room than one that is too long to come unasked.
+	indexed := !r.Delete && g.Checker.entrySizer(r.Tenant, r.Key, nil) != nil
+	update.NeedsValue = update.NeedsValue || len(r.Value) > coord.ShortValueBytes || indexed
 	if !r.SkipQuota && !r.Delete {
 		g.limiter.Prepare(r.Tenant, g.Checker.maxNeed(r, r.sentBytes()))
 	}
@@ -229,12 +252,15 @@ func (r *replacement) start() {
 	}, r)
 }
 
-// Found receives the key's current value, checks the storage quota, and starts the write.
-func (r *replacement) Found(current coord.ReadResult, err error) {
+// Found receives the key's current value. Its caller may hold locks of the engine, and serves all tenants.
+func (r *replacement) Found(current coord.ReadResult, err error) { go r.replace(current, err) }
+
+// replace checks the storage quota, and starts the write.
+func (r *replacement) replace(current coord.ReadResult, err error) {
 	defer panics.Handle(r.abort)
 	exists := err == nil
 	if exists || errors.Is(err, coord.ErrKeyNotFound) {
-		err = r.chargeQuota(&coord.State{Exists: exists, Value: current.Value})
+		err = r.chargeQuota(&coord.State{Exists: exists, Value: current.Value, Type: current.Type})
 	}
 	if err != nil && r.write.IdempotencyKey == "" {
 		r.Written(coord.WriteResult{}, &coord.WriteError{Outcome: coord.NotApplied, Err: err})
@@ -244,10 +270,7 @@ func (r *replacement) Found(current coord.ReadResult, err error) {
 	// A write with an idempotency key may be the retry of one that took effect. Only the engine can tell, so the
 	// engine decides whether the error applies.
 	r.write.Rejection = err
-	go func() { // The caller of Found may hold locks of the engine.
-		defer panics.Handle(r.abort)
-		r.gate.engine().StartWrite(r.context(), r.write, r.Operation)
-	}()
+	r.gate.engine().StartWrite(r.context(), r.write, r.Operation)
 }
 
 // chargeQuota charges the tenant's quota with what the write and its idempotency record add to the found state.
@@ -256,7 +279,7 @@ func (r *replacement) chargeQuota(found *coord.State) error {
 	if r.write.Delete {
 		next.Kind = coord.MutationDelete
 	}
-	need := r.gate.Checker.growthWithEntries(r.write.Tenant, r.write.Key, found, &next)
+	need := r.gate.Checker.entrySizer(r.write.Tenant, r.write.Key, nil).growth(r.write.Key, found, &next)
 	record := r.gate.Checker.recordOf(r.write.IdempotencyKey, r.write.Stamp)
 	return r.gate.limiter.Store(r.write.Tenant, record.addTo(need, r.write.Delete))
 }
@@ -297,7 +320,7 @@ func (m *transactionMeter) chargeQuota(
 			deletes++
 		}
 		effective[key] = change
-		for part, bytes := range m.gate.Checker.growthWithEntries(m.Tenant, key, &before, &change) {
+		for part, bytes := range m.gate.Checker.entrySizer(m.Tenant, key, nil).growth(key, &before, &change) {
 			need[part] += bytes
 		}
 	}

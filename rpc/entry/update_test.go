@@ -261,7 +261,7 @@ func TestBucketOfScriptsIsNeitherAValueNorACollection(t *testing.T) {
 		t.Fatal(err)
 	}
 	update := writeIf(&KeyRequest{Value: binary.AppendUvarint([]byte{10}, 1<<20)}, coord.ReceiptType)
-	_, _, err = run(g.Checker.withinLimits("t", coord.ScriptsKey('a'), recordCharge{}, update), deleted)
+	_, _, err = run(g.Checker.withinLimits(&KeyRequest{Tenant: "t", Key: coord.ScriptsKey('a')}, update), deleted)
 	if err != nil {
 		t.Error(err)
 	}

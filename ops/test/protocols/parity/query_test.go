@@ -161,14 +161,18 @@ func TestQueriesPayForEntriesAndReads(t *testing.T) {
 	})
 }
 
-func TestEntriesCountForTheQuota(t *testing.T) {
+func TestEntriesCountForTheQuota(t *testing.T)              { testQuotaOfEntries(t, 0) }
+func TestEntriesOfLargeValuesCountForTheQuota(t *testing.T) { testQuotaOfEntries(t, 200_000) }
+
+func testQuotaOfEntries(t *testing.T, padding int) {
 	withQuota(t, func(r renter) {
+		r.limit(coord.LimitsChange{StoredBytes: new(int64(quota + 2*padding))})
 		r.createIndex("d/", "a[]")
 		var elements []string
 		for i := range 200 {
 			elements = append(elements, fmt.Sprint(i))
 		}
-		many := []byte(`{"a":[` + strings.Join(elements, ",") + `]}`)
+		many := []byte(`{"a":[` + strings.Join(elements, ",") + `]}` + strings.Repeat(" ", padding))
 		none := bytes.Replace(many, []byte("a"), []byte("b"), 1)
 		put := func(key string, value []byte, keepTTL bool) error {
 			write := &pb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: key, Value: value, KeepTtl: keepTTL}
