@@ -11,10 +11,10 @@ import (
 )
 
 // A key is crowded in an index if its array has more than MaxElements elements, or if its entries would have more than
-// MaxEntriesBytes. That bounds what one write costs a node.
+// maxEntriesBytes. That bounds what one write costs a node.
 const (
 	MaxElements     = 256
-	MaxEntriesBytes = 128 << 10
+	maxEntriesBytes = 128 << 10
 )
 
 // Entries are the terms under which an index has one value. The zero value has none.
@@ -43,7 +43,7 @@ func (d *Document) Entries(key string, fields []string) Entries {
 	}
 	slices.Sort(e.Elements)
 	e.Elements = slices.Compact(e.Elements)
-	if e.Bytes(key) > MaxEntriesBytes {
+	if e.Bytes(key) > maxEntriesBytes {
 		return Entries{Crowded: true}
 	}
 	return e
@@ -115,9 +115,9 @@ func CheckOrder(fields []string) error {
 		return invalid("order_by: %.64q has several values for one key, want a field without []", fields[at])
 	}
 	for _, field := range fields {
-		// Other libraries write a descending order this way. Here it would ask for an index on a field that nobody has.
-		if strings.HasPrefix(field, "-") {
-			return invalid("order_by: %.64q begins with a minus, want %.64q and reverse", field, field[1:])
+		// Elsewhere these mean a descending order. Here they would ask for an index on a field that nobody has.
+		if strings.HasPrefix(field, "-") || strings.HasSuffix(strings.ToLower(field), " desc") {
+			return invalid("order_by: %.64q has a direction, want only the field, and reverse", field)
 		}
 	}
 	return checkFields("order_by", fields)

@@ -220,8 +220,10 @@ func boundedBy(operator string, value jsontext.Value) ([]coord.Interval, error) 
 		if len(text) > maxTextBytes {
 			return nil, errLongBound
 		}
-		if zone, isTime := cutLocalTime(text); isTime && len(zone) == 0 {
-			return nil, errors.New(`has a time without a zone, want one such as "2026-05-01T12:00:00Z"`)
+		// As plain text, such a time would be compared with the others as if it were in UTC.
+		if zone, _ := cutLocalTime(text); beginsLike(text, "0000-00-00T00:00") && !isZone(zone) {
+			return nil, errors.New(`has a time without a zone, or not of RFC 3339, ` +
+				`want one such as "2026-05-01T12:00:00Z" or "2026-05-01T14:00:00+02:00"`)
 		}
 	}
 

@@ -207,6 +207,8 @@ func TestFilterRefusesWhatCouldBeMisread(t *testing.T) {
 		{`{"a":{"starts_with":1}}`, "no text"},
 		{`{"a":{"<":"` + strings.Repeat("a", 257) + `"}}`, "too long"},
 		{`{"a":{"<":"2026-05-01T12:00:00"}}`, "without a zone"},
+		{`{"a":{"<":"2026-05-01T12:00"}}`, "without a zone"},
+		{`{"a":{"<":"2026-05-01T12:00:00+0200"}}`, "RFC 3339"},
 		{`{"a[].b":1}`, "malformed"},
 		{`{"":1}`, "malformed"},
 		{many + "}", "more than 16 fields"},

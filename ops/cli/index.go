@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -74,6 +75,10 @@ func (g *indexCommands) create(ctx context.Context, cmd *cli.Command, conn *remo
 	if err != nil {
 		return err
 	}
+	if strings.Contains(strings.Join(definition.Fields, ""), ",") {
+		return wrongUsage("a field has a comma, want spaces between the fields, as in: order/ status placed")
+	}
+
 	a, err := remote.Call(ctx, conn, conn.CreateIndex, &pb.CreateIndexRequest{Index: definition})
 	if err != nil {
 		return err

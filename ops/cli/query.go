@@ -23,7 +23,7 @@ type queryCommand struct {
 func (g *queryCommand) command() *cli.Command {
 	q := &g.query
 	return &cli.Command{
-		Name: "query", ArgsUsage: "PREFIX [CONDITION...]", Usage: "Find keys by the fields of their JSON values",
+		Name: "query", ArgsUsage: "PREFIX [CONDITION]...", Usage: "Find keys by the fields of their JSON values",
 		Description: `A condition is a field, an operator and a JSON value. All must hold:
 
   coordinator query order/ 'status="open"' -order-by placed -reverse -limit 20
@@ -46,6 +46,9 @@ func (g *queryCommand) run(ctx context.Context, cmd *cli.Command) (err error) {
 	q.Prefix = args(cmd)[0]
 	if q.Where, err = parseConditions(args(cmd)[1:]); err != nil {
 		return err
+	}
+	if _, err := parseConditions([]string{q.Prefix}); err == nil {
+		g.out.notice("note: the first argument, %s, is taken as the prefix, and not as a condition", q.Prefix)
 	}
 	if g.orderBy != "" {
 		for field := range strings.SplitSeq(g.orderBy, ",") {
@@ -83,8 +86,8 @@ func parseConditions(conditions []string) (client.Where, error) {
 		operator := strings.TrimSpace(parts[2])
 		value := json.RawMessage(parts[3])
 		if !json.Valid(value) {
-			return nil, wrongUsage(`the value for the field %q is no JSON; text needs quotes, as in '%s="open"'`,
-				field, field)
+			return nil, wrongUsage(`no JSON value follows %s; text needs quotes, as in '%s="open"'`,
+				field+operator, field)
 		}
 
 		operators, _ := where[field].(client.Where)

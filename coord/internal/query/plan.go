@@ -132,7 +132,8 @@ func (q *query) missingIndex() error {
 	if len(q.OrderBy) > 0 {
 		otherwise = ""
 	}
-	return fmt.Errorf("%w: none fits this query; %screate one (for all tenants with -tenants '*'): %s",
+	return fmt.Errorf("%w: none has exactly this prefix and fitting fields; %screate one "+
+		"(a * can stand for all tenants, and for a part of the prefix): %s",
 		coord.ErrIndexNotFound, otherwise, x.Command("create"))
 }
 

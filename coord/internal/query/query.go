@@ -18,7 +18,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -85,7 +84,7 @@ func (q *query) parse() (err error) {
 		return fmt.Errorf("%w: scan and order_by are both set, but only an index can order a result: "+
 			"leave out one of them", coord.ErrInvalidRequest)
 	}
-	if !q.Scan && slices.Contains(strings.Split(q.Prefix, "/"), "*") {
+	if !q.Scan && strings.Contains("/"+q.Prefix+"/", "/*/") {
 		// An index would serve the keys that really have a "*", and so seem to say that nothing matches.
 		return fmt.Errorf("%w: the prefix has a *, which only an index's definition may have; "+
 			"want one such as order/ or user/7/order/", coord.ErrInvalidRequest)

@@ -31,6 +31,7 @@ func TestQueryAndIndexCommands(t *testing.T) {
 	prints("2\n", "query", "order/", `status in ["a=b", "classified"]`, "-count", "-json")
 	p.Expect(2, "text needs quotes", "query", "order/", "status=classified")
 	p.Expect(2, "twice", "query", "order/", "cents=1", "cents=2")
+	p.Expect(2, "comma", "index", "create", "-tenants", "*", "order/", "status,cents")
 	p.Expect(0, "100 %", "index", "list")
 
 	harness.Eventually(t, harness.StartTimeout, p.Logged(`index="order/ status cents" visited=`))
