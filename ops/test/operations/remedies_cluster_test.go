@@ -265,6 +265,14 @@ var clusterStories = []story[*site]{
 		s.reads(failing, "disk full")
 		s.addNode()
 	}},
+	{verdict.UnblockIndex, "a stuck build goes on once its disk has room", func(s *site) {
+		s.n1.LimitDisk(-mib/2, 0)
+		s.Until("the disk is full", func() bool { return s.n1.Store().Stats().DiskFull })
+		s.runs("index", "create", "-tenants", "*", "order/", "status")
+		s.reads(degraded, "The build of an index is stuck on node n1")
+		s.obeys("index list")
+		s.n1.LimitDisk(mib, 0)
+	}},
 	{verdict.GrowDisk, "a filling disk is enlarged", func(s *site) {
 		s.n1.LimitDisk(mib, 0.9)
 		s.reads(degraded, "n1")
