@@ -65,6 +65,7 @@ from ._session import Consistency
 from ._tenants import Limit, Limits, PartitionRule, Tenant, TenantLimits
 from ._transact import AsyncTransaction
 from ._watch import Change, Mirror, WatchUpdate
+from ._watch_tenants import TenantUpdate
 
 __all__ = [
     "AsyncClient",
@@ -130,6 +131,7 @@ __all__ = [
     "TenantFrozen",
     "TenantLimits",
     "TenantNotFound",
+    "TenantUpdate",
     "Transaction",
     "Unauthenticated",
     "Unavailable",

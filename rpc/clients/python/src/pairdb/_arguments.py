@@ -21,6 +21,10 @@ def _texts(value: object) -> bool:
     return isinstance(value, list | tuple) and all(map(_text, value))
 
 
+def _tokens(value: object) -> bool:
+    return isinstance(value, Mapping) and all(_text(text) and text for pair in value.items() for text in pair)
+
+
 # A question mark allows None. Durations and values are checked when they are converted.
 _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("key prefix start end after delimiter name lease_value cursor?", "a string of valid Unicode", _text),
@@ -29,9 +33,9 @@ _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
     ("metadata atomic include_values audit scan", "a bool", lambda v: isinstance(v, bool)),
     ("delta initial fencing_token min? max?", "an int", _integer),
-    ("limit?", "an int of at least 0", lambda v: _integer(v) and v >= 0),
+    ("limit? shard", "an int of at least 0", lambda v: _integer(v) and v >= 0),
     ("tenant_id tenants?", "a string that is not empty", lambda v: _text(v) and v),
-    ("replication_factor?", "a positive int", lambda v: _integer(v) and v > 0),
+    ("replication_factor? shards", "a positive int", lambda v: _integer(v) and v > 0),
     ("partition_by", '"key", "tag" or "tenant"', lambda v: v in ("key", "tag", "tenant")),
     (
         "operations_per_second? bytes_per_second? concurrency? stored_bytes?",
@@ -43,6 +47,7 @@ _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("keys compare then otherwise", "a collection", lambda v: isinstance(v, Iterable) and not isinstance(v, str)),
     ("addresses", "at least one HOST:PORT or URL", lambda v: isinstance(v, Collection) and v and all(map(_text, v))),
     ("values where?", "a mapping", lambda v: isinstance(v, Mapping)),
+    ("resume_tokens?", "a mapping from tenant ids to resume tokens that are not empty", _tokens),
     ("order_by?", "a field, or a list of fields", lambda v: (_text(v) and v) or _texts(v)),
     ("fields", 'a list of fields, such as ["status", "placed"]', _texts),
     ("margin?", "seconds or a timedelta", lambda v: isinstance(v, int | float | timedelta)),

@@ -8,7 +8,7 @@ from copy import copy
 from types import GenericAlias
 from typing import Any, Concatenate, ParamSpec, TypeVar, get_args
 
-from . import _batches, _commit, _indexes, _keys, _lease, _listing, _query, _tenants, _transact, _watch
+from . import _batches, _commit, _indexes, _keys, _lease, _listing, _query, _tenants, _transact, _watch, _watch_tenants
 from ._addresses import TLS, Address, File
 from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
@@ -158,6 +158,7 @@ class AsyncClient(_Base):
     query_page = _awaiting(_query.query_page)
     count = _awaiting(_query.count)
     watch = _method(_watch.watch)
+    watch_tenants = _method(_watch_tenants.watch_tenants)
     mirror = _async_entering(_watch.mirror)
     lease = _async_entering(_lease.lease)
     lease_holder = _awaiting(_lease.lease_holder)
@@ -322,6 +323,7 @@ class Client(_Base):
     query_page = _blocking(_query.query_page)
     count = _blocking(_query.count)
     watch = _iterating(_watch.watch)
+    watch_tenants = _iterating(_watch_tenants.watch_tenants)
     mirror = _entering(_watch.mirror, Mirror, lambda mirror: mirror)
     lease = _entering(_lease.lease, Lease, Lease)
     lease_holder = _blocking(_lease.lease_holder)

@@ -1,6 +1,6 @@
 """Server-sent events across connections."""
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import closing
 from time import monotonic
 
@@ -13,9 +13,12 @@ _SILENCE_SECONDS = 20  # A coordinator sends an event at least every 15 s.
 Event = dict[str, str]
 
 
-async def events(session: Session, request: Request) -> AsyncGenerator[tuple[Event, bool], None]:
+async def events(
+    session: Session, request: Request, prepare: Callable[[], None] = lambda: None
+) -> AsyncGenerator[tuple[Event, bool], None]:
     """Yield events, each with whether it is the first of its connection, and reconnect with the request as it is then.
 
+    `prepare` is called before each connection.
     The stream fails after a permanent error, or if the very first event does not arrive within the timeout.
     """
 
@@ -30,6 +33,7 @@ async def events(session: Session, request: Request) -> AsyncGenerator[tuple[Eve
     begun = False
     request.headers["Accept"] = request.streams = "text/event-stream"
     while True:
+        prepare()
         try:
             stream, event = await session.call(request, session.due(), begin)
             begun = True
@@ -38,7 +42,8 @@ async def events(session: Session, request: Request) -> AsyncGenerator[tuple[Eve
                 while following := await _next_event(stream, monotonic() + _SILENCE_SECONDS):
                     yield following, False
         except PairDBError as error:
-            if not (begun and error.temporary):
+            # A route that was there at first returns when the upgrade or the rollback is over.
+            if not (begun and (error.temporary or error.reason == "UPGRADE_UNFINISHED")):
                 raise
             if request.address and not session.closed:  # Closing a handle says nothing about the coordinator.
                 request.address.report(healthy=not isinstance(error, Unavailable | DeadlineExceeded))

@@ -155,6 +155,7 @@ class Session:
         urgent = request.streams or (request.path == "leases/" and request.writes)
         attempts, failure = 0, None
         misconfigured: set[str] = set()
+        too_old: set[Address] = set()
         while True:
             slots = None if urgent else (local.gathered_calls if gather else local.requests).of(request.tenant)
             if slots and not await slots.take(last_start):
@@ -163,7 +164,8 @@ class Session:
             try:
                 credential = await self._authorize(local, request, last_start)
                 addresses = await self.pool.coordinators.refresh(local.driver, due)
-                request.address = pick(addresses, follow, request.address or local.gatherer.address)
+                candidates = [address for address in addresses if address not in too_old] or addresses
+                request.address = pick(candidates, follow, request.address or local.gatherer.address)
                 wait = self._schedule(request, request.address, addresses, patience, due)
                 return await self._attempt(local, gather, request.address, request, wait, receive)
             except Alone:
@@ -197,6 +199,10 @@ class Session:
                 elif calls_at_rejection is None:
                     calls_at_rejection = tokens.calls
                 elif credential.serial > calls_at_rejection:  # The function has had its chance to replace the token.
+                    break
+            elif request.streams and request.address and error.reason == "UPGRADE_UNFINISHED":
+                too_old.add(request.address)  # A stream needs only one coordinator that has its route.
+                if too_old.issuperset(self.pool.coordinators.addresses):
                     break
             elif error.temporary:
                 calls_at_rejection = None  # A long operation may outlive the new token too.
