@@ -4,6 +4,8 @@ import { invalid } from "./errors.js";
 
 /** Returns the built-in type of a value. Unlike `instanceof`, that also works across realms, as under Jest. */
 export const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
+/** Returns the entries of a Map or of a plain object. */
+export const entriesOf = (value: any): [any, any][] => (tagOf(value) === "Map" ? [...value] : Object.entries(value));
 export const fitsHeader = (text: string) => !/^ | $|[\0-\x1f\x7f]/.test(text);
 
 export type Rule = readonly [want: string, holds: (value: any) => unknown];
@@ -41,6 +43,12 @@ const idempotencyKey = optional(["printable text without outer spaces", (v) => n
 const positive = optional(["a positive integer", (v) => Number.isSafeInteger(v) && v > 0]);
 const allowance = either(positive, ["unlimited or default", (v) => v === "unlimited" || v === "default"]);
 const partitionBy = optional(["key, tag or tenant", (v) => ["key", "tag", "tenant"].includes(v)]);
+const shard = optional(["an integer of at least 0", (v) => Number.isSafeInteger(v) && v >= 0]);
+const isTokenOfTenant = (pair: unknown[]) => pair.every((each) => TEXT[1](each) && each);
+const resumeTokens = optional([
+  "a Map or an object from tenant ids to resume tokens that are not empty",
+  (v) => ["Map", "Object"].includes(tagOf(v)) && entriesOf(v).every(isTokenOfTenant),
+]);
 const yes: Rule = ["true", (v) => v === true];
 
 const call = { signal: optional(["an AbortSignal", (v) => typeof v?.aborted === "boolean"]), timeout };
@@ -82,6 +90,7 @@ export const FIELDS = {
   createIndex: index,
   deleteIndex: index,
   watch: { ...call, fromNow: flag, resumeToken: name },
+  watchTenants: { ...call, prefix: text, tenants: name, resumeTokens, shard, shards: positive },
   mirror: { ...call, onChange: callback },
   lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },
   createTenant: { ...call, replicationFactor: positive, partitionBy, audit: flag },

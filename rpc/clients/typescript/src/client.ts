@@ -17,6 +17,7 @@ import { type Transaction, type TransactOptions, Transactor } from "./transact.j
 import { Transport } from "./transport.js";
 import type { Entry, Item, Value } from "./value.js";
 import { watch, type WatchOptions, type WatchUpdate } from "./watch.js";
+import { type TenantUpdate, watchTenants, type WatchTenantsOptions } from "./watch-tenants.js";
 
 /**
  * A client for one tenant. Share one among all tasks of a process, and reach other tenants with `forTenant`.
@@ -209,6 +210,17 @@ export class Client implements Disposable {
    */
   async *watch(prefix: string, options: WatchOptions = {}): AsyncGenerator<WatchUpdate, void> {
     yield* watch(this.#transport, prefix, checked("watch", options, arguments[2]));
+  }
+
+  /**
+   * Is like `watch`, for all tenants that match a pattern. New tenants join by themselves, and idle ones yield nothing.
+   * One tenant's failure is an update with `error`. An access token needs a grant for all tenants.
+   *
+   * A value that is too large for an event is fetched. If its key has changed again by then, the change is left out,
+   * even from a listing, and a later update has the key's new state.
+   */
+  async *watchTenants(options: WatchTenantsOptions = {}): AsyncGenerator<TenantUpdate, void> {
+    yield* watchTenants(this.#transport, checked("watchTenants", options, arguments[1]));
   }
 
   /** Returns a map that follows the keys with a prefix, once it has them all. They must fit in memory. */

@@ -13,11 +13,11 @@ const MAX_EVENT = 64 << 20;
 /** Yields the server-sent events of one connection. The stream ends only with an error. */
 export async function* events(
   transport: Transport,
-  request: Pick<Message, "path" | "query" | "headers">,
+  request: Pick<Message, "path" | "query" | "headers" | "body" | "since"> & { method?: "POST" },
   options: CallOptions,
 ): AsyncGenerator<EventSourceMessage, never> {
   const read = ({ chunks }: Reply, attempt: Attempt) => ({ reader: chunks![Symbol.asyncIterator](), ...attempt });
-  const opening = { ...request, method: "GET", urgent: true, stream: "text/event-stream", read } as const;
+  const opening = { method: "GET", ...request, urgent: true, stream: "text/event-stream", read } as const;
   const { reader, coordinator, hangUp } = await transport.send(opening, options);
   using scope = transport.scope(options.signal);
   scope.onAbort(hangUp); // The consumer may be busy, and never ask for another event.
@@ -68,8 +68,9 @@ export async function* reconnecting<T>(
       }
     } catch (error) {
       if (!(error instanceof PairDBError)) throw error;
-      // A certificate or a proxy that was good at first will probably be repaired.
-      if (!error.temporary && !(begun && hasReason(error, "BAD_CERTIFICATE", "UNEXPECTED_RESPONSE"))) throw error;
+      // A certificate, a proxy or a route that was good at first will probably be repaired.
+      const repairable = begun && hasReason(error, "BAD_CERTIFICATE", "UNEXPECTED_RESPONSE", "UPGRADE_UNFINISHED");
+      if (!error.temporary && !repairable) throw error;
       const timedOut = error.attempts !== undefined || performance.now() > due; // Attempts end only with the timeout.
       if (!begun && timedOut) throw error;
       if (performance.now() - connectedAt > SILENCE) failures = 1;

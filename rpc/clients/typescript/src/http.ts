@@ -66,7 +66,7 @@ export interface Reply extends EntryBody, Partial<Incoming> {
 }
 
 /** An error as the coordinator sends it. */
-interface ErrorBody {
+export interface ErrorBody {
   reason: Reason;
   message: string;
   outcome?: Outcome;
@@ -95,7 +95,8 @@ export function targetOf({ path, query = {} }: Message): string {
 
 export function headersOf({ body, headers, guard, stream }: Message, { token, timeout_ms, traceparent }: Envelope) {
   // Some agents repeat a request without its body. The other routes refuse a digest, and also empty JSON.
-  const digest = body && (typeof body === "object" || stream) ? createHash("sha256").update(body) : undefined;
+  const verified = typeof body === "object" || stream === "application/x-ndjson";
+  const digest = body && verified ? createHash("sha256").update(body) : undefined;
   const all = {
     ...headers,
     traceparent,
@@ -148,13 +149,15 @@ export function requireNoContent({ status = 204 }: Reply): void {
   if (status !== 204) throw new Error(`the response has the status ${status}, want 204`);
 }
 
+export function decodeError(error: ErrorBody, version?: string): PairDBError {
+  const { outcome, holder, step, retry_after_ms: retryAfter, request_id: requestId, is_duplicate: duplicate } = error;
+  const details = { outcome, holder, step, retryAfter, requestId, duplicate, version };
+  return new PairDBError(error.reason, error.message, details);
+}
+
 /** Returns the error of a response whose status is not a success. */
 export function rejectionOf({ error, version, status = 0, header, value }: Reply, { url }: Coordinator): PairDBError {
-  if (error) {
-    const { outcome, holder, step, retry_after_ms: retryAfter, request_id: requestId, is_duplicate: duplicate } = error;
-    const details = { outcome, holder, step, retryAfter, requestId, duplicate, version };
-    return new PairDBError(error.reason, error.message, details);
-  }
+  if (error) return decodeError(error, version);
   if (status === 400 && /HTTP request .*HTTPS/.test(String(value))) {
     return new PairDBError("BAD_CERTIFICATE", `${url} expects TLS: set ca`, { outcome: "not_applied" });
   }

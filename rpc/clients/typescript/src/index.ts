@@ -24,4 +24,5 @@ export type { CreateTenantOptions, Limit, Limits, PartitionRule, Tenant, TenantL
 export type { Transaction, TransactOptions } from "./transact.js";
 export type { Codec, Entry, Item, Value } from "./value.js";
 export type { Change, WatchOptions, WatchUpdate } from "./watch.js";
+export type { TenantUpdate, WatchTenantsOptions } from "./watch-tenants.js";
 export type { Conditions, Operand, Where } from "./where.js";

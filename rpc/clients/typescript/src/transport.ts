@@ -42,6 +42,8 @@ interface Call<T> {
   readonly traceparent: string | undefined;
   /** The URLs that the client's configuration does not fit. */
   readonly unfit: Set<string>;
+  /** The coordinators that lack the route of a stream. */
+  tooOld?: Set<Coordinator>;
   /** The limit for silence. It doubles whenever it is reached, in case the request is just slow. */
   patience: number;
   inDoubt?: boolean;
@@ -140,6 +142,9 @@ export class Transport {
         if (!(error instanceof PairDBError)) throw error;
         const { reason } = error;
         const refresh = reason === "UNAUTHENTICATED" && call.mayRefresh;
+        // A stream needs only one coordinator that has its route.
+        const untried = call.tooOld && this.#pool.coordinators.all.some((each) => !call.tooOld!.has(each));
+        const tryAnother = reason === "UPGRADE_UNFINISHED" && untried;
         if (error.temporary) call.callsAtRejection = undefined; // A long call may outlive the new token too.
         const asked = error.retryAfter ?? 0;
         const yields = options.bulk && reason === "RATE_LIMIT_EXCEEDED" && timeout > 3 * BULK_INTERVAL;
@@ -147,7 +152,7 @@ export class Transport {
         // A hasty last attempt would only turn a certain outcome into doubt.
         const hasTime = !scope.reason && scope.left - pause > slack;
         const unsafe = call.inDoubt && !isRepeatable(request);
-        if (!(error.temporary || refresh) || !hasTime || unsafe) {
+        if (!(error.temporary || refresh || tryAnother) || !hasTime || unsafe) {
           const usesDefault = !this.#options.tenant && !request.path.startsWith("/");
           if (usesDefault && hasReason(error, "TENANT_NOT_FOUND", "FORBIDDEN")) error.message += NO_TENANT;
           if (!hasReason(error, "KEY_NOT_FOUND", "CONDITION_NOT_MET", "LEASE_HELD")) span.fail(reason);
@@ -194,7 +199,7 @@ export class Transport {
     using exchange = new Scope(scope);
     const inFlight = gathered.holders + single.holders;
     const joined = shared ? gatherer.join(request, envelope, exchange, inFlight, favorite) : undefined;
-    const coordinator = joined?.to ?? call.to ?? coordinators.pick(favorite);
+    const coordinator = joined?.to ?? call.to ?? coordinators.pick(favorite, call.tooOld);
     call.to = coordinator;
     using silence = this.#watch(call, coordinator, envelope, exchange);
     const hangUp = () => exchange.abort(new PairDBError("CANCELED", "the response is no longer needed"));
@@ -206,6 +211,7 @@ export class Transport {
       if (reply.follow) coordinators.contention.report(contends, reply.follow);
       if (reply.error?.late_stamp) connections.stamps.pause();
       if (request.since && reply.error?.message.startsWith("no such route")) {
+        if (request.stream) call.tooOld = new Set(call.tooOld).add(coordinator);
         const message = `the call needs ${request.since}, but ${coordinator.url} is older`;
         throw new PairDBError("UPGRADE_UNFINISHED", message, { outcome: "not_applied" });
       }

@@ -34,7 +34,7 @@ export interface Change {
   expired: boolean;
 }
 
-interface UpdateBody {
+export interface UpdateBody {
   changes?: (EntryBody & { key: string; deleted: boolean; expired: boolean; value_omitted: boolean })[];
   resync?: boolean;
 }
