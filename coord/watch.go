@@ -1,7 +1,9 @@
 package coord
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -101,6 +103,57 @@ type WatchUpdate struct {
 	// Resync is set while all existing keys are sent: at the beginning, and if changes may have been missed.
 	// A key that was not sent by the first update without Resync does not exist.
 	Resync bool
+}
+
+// WatchTenantsRequest asks for a watch of each present and future tenant that Tenants and Shard select.
+type WatchTenantsRequest struct {
+	Tenants TenantPattern
+	Shard   Shard
+	Prefix  string
+	// Tokens has the resume token of each tenant, by id. Those of tenants that are not selected are ignored.
+	Tokens map[string][]byte
+	// A non-nil ListingDelay is WatchRequest.ListingDelay for each tenant.
+	ListingDelay func(tenant string) time.Duration
+	// A non-nil Pause is asked before a tenant's watch starts, and after each of its updates with keys.
+	// The watch continues when wait has returned, or at once if wait is nil. Other tenants do not wait.
+	Pause func(tenant string) (wait func(context.Context))
+}
+
+// Selects reports whether the watch includes a tenant.
+func (r *WatchTenantsRequest) Selects(tenant string) bool {
+	return r.Tenants.Match(tenant) && r.Shard.Contains(tenant)
+}
+
+// Shard is one of Count disjoint sets that together have all tenant ids. The zero Shard has all ids.
+type Shard struct{ Index, Count int }
+
+// Contains reports whether an id belongs to the shard. Consumers rely on the hash, so it must never change.
+func (s Shard) Contains(tenant string) bool {
+	return s.Count <= 1 || hashOf([]byte(tenant))%uint64(s.Count) == uint64(s.Index)
+}
+
+// Check returns an ErrInvalidRequest unless Index is below Count.
+func (s Shard) Check() error {
+	if s.Count < 0 || s.Index < 0 || s.Index >= max(s.Count, 1) {
+		return fmt.Errorf("%w: shard is %d and shards is %d, want 0 <= shard < shards, such as 0 and 4",
+			ErrInvalidRequest, s.Index, s.Count)
+	}
+	return nil
+}
+
+// TenantUpdate is one message of a watch over many tenants: an update, a deletion or an error of one tenant.
+// The zero TenantUpdate is a heartbeat, which confirms nothing about any tenant.
+type TenantUpdate struct {
+	Tenant string
+	// WatchUpdate always has a Token, unless Deleted or Err is set. The token of a resync begins the resync again.
+	// An update without keys is left out if it repeats the previous one.
+	WatchUpdate
+	// Reset marks the update that begins a resync, and has no keys.
+	Reset bool
+	// Deleted says that the tenant of the last token was deleted. Later updates with its id belong to a successor.
+	Deleted bool
+	// Err says why the tenant's changes are held up. An update follows when the tenant's watch works again.
+	Err error
 }
 
 // Encoding holds the form in which clients receive one stored value, so that many watches encode the value once.

@@ -39,6 +39,8 @@ type keyCommands struct {
 	yes          bool
 	listRequest  client.ListRequest
 	watchRequest client.WatchRequest
+	tenants      string
+	shard        string
 }
 
 func (g *keyCommands) putCommand() *cli.Command {

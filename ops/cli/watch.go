@@ -21,15 +21,30 @@ without missing a change, until it is interrupted. What is not printable text is
 quoted. Programs should use -json, which prints one JSON object per line.
 Its field resync is true for keys that exist and may not have changed. Its field
 value_omitted is true if there is a value that is not printed. A key whose time
-to live has ended is printed as expired.`,
+to live has ended is printed as expired.
+
+With -tenants, one watch covers all present and future tenants of a pattern, and
+needs a token for all tenants. Each line then begins with the tenant's id, or
+has the field tenant_id. Further lines say that a listing of a tenant's keys
+begins (reset) or has ended (synced), or that the tenant was deleted
+(tenant_deleted). A tenant's error goes to standard error, and ends nothing.`,
 		Flags: g.conn.flags("tenant", prefixFlag(&g.watchRequest.Prefix),
 			boolFlag(&g.watchRequest.Values, "values", "print values, too, except those above 2 MiB"),
-			boolFlag(&g.watchRequest.FromNow, "from-now", "leave out the keys that exist")),
+			boolFlag(&g.watchRequest.FromNow, "from-now", "leave out the keys that exist"),
+			stringFlag(&g.tenants, "tenants", "`PATTERN` of tenants, instead of -tenant: 'shop-*' or '*'"),
+			stringFlag(&g.shard, "shard", "with -tenants: only shard `I/N` of the tenants, from 0/4 to 3/4 for four")),
 		Action: g.watch,
 	}
 }
 
-func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
+func (g *keyCommands) watch(ctx context.Context, cmd *cli.Command) error {
+	if cmd.IsSet("tenants") {
+		return g.watchTenants(ctx, cmd)
+	}
+	if cmd.IsSet("shard") {
+		return wrongUsage("-shard needs -tenants, such as -tenants '*'")
+	}
+
 	c, err := g.conn.client()
 	if err != nil {
 		return err
@@ -45,7 +60,7 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 			return err
 		}
 		for i := range u.Changes {
-			if err := g.printChange(out, &u.Changes[i], g.watchRequest.Values, u.Resync); err != nil {
+			if err := g.printChange(out, "", &u.Changes[i], u.Resync); err != nil {
 				return err
 			}
 		}
@@ -61,8 +76,9 @@ func (g *keyCommands) watch(ctx context.Context, _ *cli.Command) error {
 }
 
 // printChange prints a watched key in one line. resync means that the watch lists the existing keys,
-// so this key may not have changed.
-func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync bool) error {
+// so this key may not have changed. tenant is empty unless the watch has many.
+func (g *keyCommands) printChange(w io.Writer, tenant string, k *client.Change, resync bool) error {
+	values := g.watchRequest.Values
 	if g.out.json {
 		m := &pb.KeyChange{
 			Key: k.Key, Value: k.Value, Type: k.Type, Version: k.Version, Deleted: k.Deleted,
@@ -78,7 +94,7 @@ func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync 
 		if err != nil {
 			return fmt.Errorf("print %q as JSON: %w", k.Key, err)
 		}
-		_, err = fmt.Fprintf(w, "%s,\"resync\":%t}\n", object[:len(object)-1], resync)
+		_, err = fmt.Fprintf(w, "{%s%s,\"resync\":%t}\n", tenantField(tenant), object[1:len(object)-1], resync)
 		return err
 	}
 	what := "stored"
@@ -101,6 +117,9 @@ func (g *keyCommands) printChange(w io.Writer, k *client.Change, values, resync 
 	}
 	if k.Type != "" {
 		value = " (" + k.Type + ")" + value
+	}
+	if tenant != "" {
+		what = human.Word(tenant) + " " + what
 	}
 	_, err := fmt.Fprintf(w, "%s %s%s\n", what, human.Word(k.Key), value)
 	return err

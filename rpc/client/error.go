@@ -222,6 +222,14 @@ const errorDomain = "pairdb"
 // errNotFound is shared by all reads of absent keys, and must not be modified.
 var errNotFound = &Error{Code: codes.NotFound, Reason: "KEY_NOT_FOUND", Message: ErrKeyNotFound.Error(), Attempts: 1}
 
+// needsNewerCoordinators returns the error of calls that release 0.5.0 does not know.
+func needsNewerCoordinators(calls string) *Error {
+	return &Error{
+		Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
+		Message: calls + " need coordinators of release 0.6.0 or later",
+	}
+}
+
 // operationError returns the error of one operation of a stream.
 func operationError(s *coordinatorpb.OperationStatus) *Error {
 	if s.Reason == errNotFound.Reason && s.Outcome == "" {

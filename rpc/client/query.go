@@ -154,8 +154,7 @@ func (p *queryPage) fetch(ctx context.Context, c *Client) *Error {
 	// A coordinator of release 0.5.0 knows KIND_QUERY only by its number.
 	unknownOnPipeline := err.Code == codes.InvalidArgument && strings.Contains(err.Message, "kind is 7, want")
 	if err.Code == codes.Unimplemented || unknownOnPipeline {
-		return &Error{Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
-			Message: "queries need coordinators of release 0.6.0 or later"}
+		return needsNewerCoordinators("queries")
 	}
 	return err
 }

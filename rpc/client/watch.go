@@ -98,6 +98,8 @@ func (e *Error) resumable() bool {
 	switch e.Code {
 	case codes.DeadlineExceeded:
 		return true
+	case codes.Unimplemented:
+		return true // A coordinator has served the watch before, so the cluster is between two releases.
 	case codes.Canceled, codes.Internal, codes.Unknown:
 		return e.Reason == "" // An error without a reason comes from gRPC or a proxy, not from the coordinator.
 	}

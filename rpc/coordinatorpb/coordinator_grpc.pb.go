@@ -49,6 +49,7 @@ const (
 	CoordinatorService_ListHotKeys_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/ListHotKeys"
 	CoordinatorService_ScanKeys_FullMethodName                = "/pairdb.coordinator.v1.CoordinatorService/ScanKeys"
 	CoordinatorService_WatchKeys_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/WatchKeys"
+	CoordinatorService_WatchTenants_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/WatchTenants"
 	CoordinatorService_CreateTenant_FullMethodName            = "/pairdb.coordinator.v1.CoordinatorService/CreateTenant"
 	CoordinatorService_UpdateReplicationFactor_FullMethodName = "/pairdb.coordinator.v1.CoordinatorService/UpdateReplicationFactor"
 	CoordinatorService_GetTenant_FullMethodName               = "/pairdb.coordinator.v1.CoordinatorService/GetTenant"
@@ -155,6 +156,9 @@ type CoordinatorServiceClient interface {
 	// the order of its changes. It does not end by itself. If it breaks, continue with
 	// the resume_token of the last message, at any coordinator.
 	WatchKeys(ctx context.Context, in *WatchKeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchKeysResponse], error)
+	// WatchTenants carries a watch for each present and future tenant that a pattern selects. It needs a grant for all
+	// tenants. If it breaks, continue with the last resume_token of each tenant, at any coordinator.
+	WatchTenants(ctx context.Context, in *WatchTenantsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTenantsResponse], error)
 	// CreateTenant creates a tenant.
 	CreateTenant(ctx context.Context, in *CreateTenantRequest, opts ...grpc.CallOption) (*CreateTenantResponse, error)
 	// UpdateReplicationFactor changes how many storage nodes store each of a tenant's keys.
@@ -473,6 +477,25 @@ func (c *coordinatorServiceClient) WatchKeys(ctx context.Context, in *WatchKeysR
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CoordinatorService_WatchKeysClient = grpc.ServerStreamingClient[WatchKeysResponse]
 
+func (c *coordinatorServiceClient) WatchTenants(ctx context.Context, in *WatchTenantsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTenantsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[4], CoordinatorService_WatchTenants_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WatchTenantsRequest, WatchTenantsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_WatchTenantsClient = grpc.ServerStreamingClient[WatchTenantsResponse]
+
 func (c *coordinatorServiceClient) CreateTenant(ctx context.Context, in *CreateTenantRequest, opts ...grpc.CallOption) (*CreateTenantResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CreateTenantResponse)
@@ -705,7 +728,7 @@ func (c *coordinatorServiceClient) PlanNodeChange(ctx context.Context, in *PlanN
 
 func (c *coordinatorServiceClient) RepairReplicas(ctx context.Context, in *RepairReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[RepairReplicasResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[4], CoordinatorService_RepairReplicas_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_RepairReplicas_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -724,7 +747,7 @@ type CoordinatorService_RepairReplicasClient = grpc.ServerStreamingClient[Repair
 
 func (c *coordinatorServiceClient) CompactNodes(ctx context.Context, in *CompactNodesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CompactNodesResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[5], CoordinatorService_CompactNodes_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[6], CoordinatorService_CompactNodes_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -833,7 +856,7 @@ func (c *coordinatorServiceClient) RecordBackup(ctx context.Context, in *RecordB
 
 func (c *coordinatorServiceClient) ExportVersions(ctx context.Context, in *ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVersionsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[6], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &CoordinatorService_ServiceDesc.Streams[7], CoordinatorService_ExportVersions_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -937,6 +960,9 @@ type CoordinatorServiceServer interface {
 	// the order of its changes. It does not end by itself. If it breaks, continue with
 	// the resume_token of the last message, at any coordinator.
 	WatchKeys(*WatchKeysRequest, grpc.ServerStreamingServer[WatchKeysResponse]) error
+	// WatchTenants carries a watch for each present and future tenant that a pattern selects. It needs a grant for all
+	// tenants. If it breaks, continue with the last resume_token of each tenant, at any coordinator.
+	WatchTenants(*WatchTenantsRequest, grpc.ServerStreamingServer[WatchTenantsResponse]) error
 	// CreateTenant creates a tenant.
 	CreateTenant(context.Context, *CreateTenantRequest) (*CreateTenantResponse, error)
 	// UpdateReplicationFactor changes how many storage nodes store each of a tenant's keys.
@@ -1097,6 +1123,9 @@ func (UnimplementedCoordinatorServiceServer) ScanKeys(*ScanKeysRequest, grpc.Ser
 }
 func (UnimplementedCoordinatorServiceServer) WatchKeys(*WatchKeysRequest, grpc.ServerStreamingServer[WatchKeysResponse]) error {
 	return status.Error(codes.Unimplemented, "method WatchKeys not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) WatchTenants(*WatchTenantsRequest, grpc.ServerStreamingServer[WatchTenantsResponse]) error {
+	return status.Error(codes.Unimplemented, "method WatchTenants not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) CreateTenant(context.Context, *CreateTenantRequest) (*CreateTenantResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateTenant not implemented")
@@ -1520,6 +1549,17 @@ func _CoordinatorService_WatchKeys_Handler(srv interface{}, stream grpc.ServerSt
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type CoordinatorService_WatchKeysServer = grpc.ServerStreamingServer[WatchKeysResponse]
+
+func _CoordinatorService_WatchTenants_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(WatchTenantsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(CoordinatorServiceServer).WatchTenants(m, &grpc.GenericServerStream[WatchTenantsRequest, WatchTenantsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type CoordinatorService_WatchTenantsServer = grpc.ServerStreamingServer[WatchTenantsResponse]
 
 func _CoordinatorService_CreateTenant_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CreateTenantRequest)
@@ -2386,6 +2426,11 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "WatchKeys",
 			Handler:       _CoordinatorService_WatchKeys_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "WatchTenants",
+			Handler:       _CoordinatorService_WatchTenants_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -23,6 +23,7 @@ type access uint8
 const (
 	accessTenant        access = iota + 1 // The token must permit the request's tenant. A scope checks each name.
 	accessEachTenant                      // The token must permit the tenant of each operation in a stream or request.
+	accessAllTenants                      // The token needs a grant for "*". The request's prefix decides which.
 	accessWholeTenant                     // The token must permit writing all keys of the request's tenant.
 	accessTenantOrAdmin                   // The token must meet accessTenant or accessAdmin.
 	accessAdmin                           // The token needs the role admin, or one of Method.roles.
@@ -195,6 +196,8 @@ func (c *Caller) allow(m *Method, tenant, target string) error {
 		return c.allowTenant(m, tenant)
 	case accessEachTenant:
 		return nil // The request names no tenant. Each of its operations asks a scope.
+	case accessAllTenants:
+		return nil // Checker.permitAllTenants knows the prefix, and names the grant for it.
 	case accessWholeTenant:
 		return c.MayWrite(tenant, "") // Every key has the empty prefix.
 	case accessTenantOrAdmin:

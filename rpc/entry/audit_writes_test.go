@@ -14,8 +14,8 @@ import (
 // auditedShop has the records of a cluster in which only the tenant shop is audited.
 type auditedShop struct{ TenantRecords }
 
-func (auditedShop) Observe(func(_, _ coord.TenantRecord)) {}
-func (auditedShop) Audited(id string) bool                { return id == "shop" }
+func (auditedShop) Observe(func(_, _ coord.TenantRecord)) func() { return func() {} }
+func (auditedShop) Audited(id string) bool                       { return id == "shop" }
 
 // loggedWrite returns a function that makes a write, which the engine ends with err.
 func loggedWrite(t *testing.T, log *writelog.Log, tenant string, err error) func() {

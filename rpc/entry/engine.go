@@ -27,6 +27,9 @@ type Engine struct {
 	Indexes func() []coord.Index
 	// Watch passes changed keys to send until ctx ends.
 	Watch func(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
+	// WatchTenants is like Watch for many tenants. It calls send concurrently for different tenants, and takes an error
+	// of send for a failure of that tenant.
+	WatchTenants func(ctx context.Context, req coord.WatchTenantsRequest, send func(coord.TenantUpdate) error) error
 	// Follow returns a token if one of a request's keys is contended, and otherwise "". Requests with the same token
 	// are cheapest at one coordinator. Follow never waits.
 	Follow func(tenant string, keys ...string) string
@@ -71,8 +74,9 @@ type Tenants interface {
 
 // TenantRecords is the coordinator's copy of the records of all tenants, which stays current without any request.
 type TenantRecords interface {
-	// Observe passes every later change of a record to observer, in order. The observer must not call TenantRecords.
-	Observe(observer func(before, after coord.TenantRecord))
+	// Observe passes every later change of a record to observer, in order, until stop is called. The record before is
+	// zero for a new id. The observer must not call TenantRecords.
+	Observe(observer func(before, after coord.TenantRecord)) (stop func())
 	// KnownRecord returns the record of a tenant id, or the zero record, without I/O.
 	KnownRecord(id string) coord.TenantRecord
 	// Audited reports whether the known record of a tenant has Audit set. Audited never waits.

@@ -88,6 +88,17 @@ func (s scope) permit(space namespace, name string, write bool) error {
 	return errNoRead
 }
 
+// permitAllTenants fails unless the caller of a request has one grant that covers a prefix in every tenant. The
+// caller then also learns the ids of the tenants.
+func (c *Checker) permitAllTenants(ctx context.Context, prefix string) error {
+	err := c.scopeOf(ctx, coord.AllTenants).permit(ofKeys, prefix, false)
+	if errors.Is(err, errForbidden) {
+		return fmt.Errorf("%w: a watch over many tenants needs the grant %q, whatever its pattern is",
+			errForbidden, coord.AllTenants+":read:"+prefix)
+	}
+	return err
+}
+
 // hidesKeys reports whether the caller must not see some of the tenant's keys.
 func (s scope) hidesKeys() bool { return s.permit(ofKeys, "", false) != nil }
 

@@ -44,6 +44,11 @@ var (
 		Name: "WatchKeys", Operation: OperationRead, access: accessTenant, readOnly: true, longRunning: true,
 	}
 
+	// WatchTenants is like WatchKeys. It needs a grant for all tenants.
+	WatchTenants = &Method{
+		Name: "WatchTenants", Operation: OperationRead, access: accessAllTenants, readOnly: true, longRunning: true,
+	}
+
 	IncrementKey = &Method{
 		Name: "IncrementKeyValue", Operation: OperationWrite, access: accessTenant, ownDeadlines: true,
 	}
@@ -83,7 +88,7 @@ var (
 var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
-		ListKeys, QueryKeys, BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
+		WatchTenants, ListKeys, QueryKeys, BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
 		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true},
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
@@ -156,7 +161,7 @@ func (m *Method) rechecksToken() bool { return m.longRunning || m == acquireLeas
 
 // permittedByRole reports whether a role can permit a request for m, without a grant for the tenant.
 func (m *Method) permittedByRole() bool {
-	onlyGrants := m.access == accessTenant || m.access == accessEachTenant || m.access == accessWholeTenant
+	onlyGrants := slices.Contains([]access{accessTenant, accessEachTenant, accessAllTenants, accessWholeTenant}, m.access)
 	return !onlyGrants || m.roles != nil
 }
 

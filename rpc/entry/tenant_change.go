@@ -31,6 +31,9 @@ func (g *Gate) ObserveTenants(observer func(TenantChange)) {
 
 // tenantChanged updates the Gate's own state, and then informs the observers.
 func (g *Gate) tenantChanged(before, after coord.TenantRecord) {
+	if before.ID == "" {
+		return // The id is new, so nobody has state that could be outdated.
+	}
 	change := TenantChange{TenantRecord: after, Reset: after.Deleted || after.Generation != before.Generation}
 	if change.Reset {
 		g.opts.Collections.Forget(after.ID)

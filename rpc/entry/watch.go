@@ -46,7 +46,7 @@ func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*p
 		}
 
 		return g.engine().Watch(streamCtx, watch, func(u coord.WatchUpdate) error {
-			if err := g.sendWatchUpdate(ctx, req, u, timedSend); err != nil {
+			if err := g.sendWatchUpdate(ctx, req.TenantId, req.IncludeValues, u, timedSend); err != nil {
 				return err
 			}
 			if len(u.Keys) == 0 {
@@ -55,7 +55,8 @@ func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*p
 
 			// The client would take a silent watch for a broken one, so a pause repeats the update without its keys.
 			heartbeat := func() error {
-				return g.sendWatchUpdate(ctx, req, coord.WatchUpdate{Token: u.Token, Resync: u.Resync}, timedSend)
+				empty := coord.WatchUpdate{Token: u.Token, Resync: u.Resync}
+				return g.sendWatchUpdate(ctx, req.TenantId, req.IncludeValues, empty, timedSend)
 			}
 			return g.awaitRate(streamCtx, req.TenantId, heartbeat)
 		})
@@ -75,8 +76,8 @@ func (c *Checker) watch(ctx context.Context, req *pb.WatchKeysRequest) (coord.Wa
 	watch := coord.WatchRequest{Tenant: req.TenantId, Prefix: req.Prefix, FromNow: req.FromNow}
 	watch.ListingDelay = func() time.Duration { return c.limiter.Delay(req.TenantId, 0) }
 	if req.ResumeToken != "" {
-		token, err := base64.RawURLEncoding.DecodeString(req.ResumeToken)
-		if err != nil || len(token) > maxWatchToken {
+		token, ok := decodeWatchToken(req.ResumeToken)
+		if !ok {
 			return coord.WatchRequest{}, check.Invalid("invalid resume_token, want one from an earlier update")
 		}
 		watch.Token = token
@@ -84,28 +85,33 @@ func (c *Checker) watch(ctx context.Context, req *pb.WatchKeysRequest) (coord.Wa
 	return watch, nil
 }
 
+func decodeWatchToken(text string) (token []byte, ok bool) {
+	token, err := base64.RawURLEncoding.DecodeString(text)
+	return token, err == nil && len(token) <= maxWatchToken
+}
+
 // sendWatchUpdate charges the tenant for one update of a watch, and sends the update to the client.
 func (g *Gate) sendWatchUpdate(
-	ctx context.Context, req *pb.WatchKeysRequest, u coord.WatchUpdate, send func(*pb.WatchKeysResponse) error,
+	ctx context.Context, tenant string, values bool, u coord.WatchUpdate, send func(*pb.WatchKeysResponse) error,
 ) error {
 	// The update's values stay in memory during the send, even if the client has not asked for them.
-	account := g.limiter.Account(req.TenantId)
+	account := g.limiter.Account(tenant)
 	heldBytes := sizeOf(&u, true)
 	if heldBytes > limit.Large && !account.HasRoom(heldBytes) {
 		return limit.ErrNoMemory // The client can resume the watch later.
 	}
 	account.Hold(heldBytes)
 	defer account.Hold(-heldBytes)
-	g.limiter.Charge(req.TenantId, sizeOf(&u, req.IncludeValues))
+	g.limiter.Charge(tenant, sizeOf(&u, values))
 
 	// Only the conversion of large collections to JSON has to wait for the tenant's share of the CPU.
-	costly := req.IncludeValues && heldBytes > coord.ShortValueBytes && slices.ContainsFunc(u.Keys, isCollection)
+	costly := values && heldBytes > coord.ShortValueBytes && slices.ContainsFunc(u.Keys, isCollection)
 	if !costly {
-		return send(watchResponse(&u, req.IncludeValues))
+		return send(watchResponse(&u, values))
 	}
 	var response *pb.WatchKeysResponse
-	build := func() { response = watchResponse(&u, req.IncludeValues) }
-	if err := g.Compute(ctx, req.TenantId, time.Now(), build); err != nil {
+	build := func() { response = watchResponse(&u, values) }
+	if err := g.Compute(ctx, tenant, time.Now(), build); err != nil {
 		return err
 	}
 	return send(response)

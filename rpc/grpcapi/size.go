@@ -51,6 +51,8 @@ func checkOf(message any) func([]byte) error {
 		return atMostElements(3 * steps.MaxElements)
 	case *coordinatorpb.QueryKeysRequest:
 		return atMost(coord.MaxIndexFields, "fields in order_by", 4)
+	case *coordinatorpb.WatchTenantsRequest:
+		return atMost(entry.MaxResumeTokens, "resume tokens", 4)
 	case *coordinatorpb.ImportVersionsRequest:
 		return atMost(entry.MaxBatchItems, "versions", 2)
 	case *coordinatorpb.UndoChangesRequest:

@@ -117,6 +117,7 @@ func New(opts Options) (*Server, error) {
 	s.batches(api)
 	s.gather(api)
 	s.watches(api)
+	s.watchesOfTenants(api)
 	s.leases(api)
 	s.tenants(api)
 	s.nodes(api)

@@ -205,16 +205,27 @@ func encode(u *pb.WatchKeysResponse, idle bool) ([]byte, error) {
 		event = fmt.Appendf(event, "id: %s\n", u.ResumeToken)
 	}
 	if idle {
-		return append(event, "data:\n\n"...), nil
+		return append(event, emptyEvent...), nil
 	}
-	m := watchKeysResponse{Changes: make([]keyChange, len(u.Changes)), Resync: u.Resync}
+	return appendData(event, watchKeysResponse{Changes: keyChanges(u), Resync: u.Resync})
+}
+
+const emptyEvent = "data:\n\n"
+
+// appendData ends an event with a line of data, which is the JSON of message.
+func appendData(event []byte, message any) ([]byte, error) {
+	data, err := json.Marshal(message)
+	return append(append(append(event, "data: "...), data...), "\n\n"...), err
+}
+
+func keyChanges(u *pb.WatchKeysResponse) []keyChange {
+	changes := make([]keyChange, len(u.Changes))
 	for i, k := range u.Changes {
-		m.Changes[i] = keyChange{
+		changes[i] = keyChange{
 			Key: k.Key, Value: notNull(k.Value), Type: k.Type, Version: k.Version,
 			Deleted: k.Deleted, Expired: k.Expired, ValueOmitted: k.ValueOmitted,
 			UpdatedAt: k.UpdatedAt, ExpiresAt: k.ExpiresAtMs,
 		}
 	}
-	data, err := json.Marshal(m)
-	return append(append(append(event, "data: "...), data...), "\n\n"...), err
+	return changes
 }

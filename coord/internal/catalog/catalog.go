@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"errors"
 	"sync"
@@ -199,8 +200,8 @@ type memory struct {
 	replicated map[string]bool
 	// complete is set once all tenant records were compared with a majority of the nodes.
 	complete   bool
-	observer   func(before, after coord.TenantRecord) // observer is the argument of Catalog.Observe, or nil.
-	checked    time.Time                              // checked is when dueForCheck has last returned true.
+	observers  list.List // observers has the arguments of Catalog.Observe.
+	checked    time.Time // checked is when dueForCheck has last returned true.
 	diverged   error
 	unrecorded []string
 
@@ -288,8 +289,8 @@ func (m *memory) put(r coord.TenantRecord, replicated bool) {
 	if old.ID != "" {
 		m.sum ^= old.Checksum()
 		m.changed(r.ID)
-		m.notifyObserver(old, r)
 	}
+	m.notifyObservers(old, r)
 }
 
 // equals reports whether m has exactly the records of a node that has reported a checksum.

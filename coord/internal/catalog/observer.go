@@ -2,19 +2,29 @@ package catalog
 
 import "github.com/pairdb/coordinator/coord"
 
-// Observe passes every later change of a remembered tenant to observer, in order, and replaces an earlier observer.
-// Reader.Follow finds the changes of other coordinators, so no request is needed. One change may stand for several,
-// such as a deletion and a new tenant with the same id. The observer must not wait, and must not call the Catalog.
-func (c *Catalog) Observe(observer func(before, after coord.TenantRecord)) {
-	c.memory.mu.Lock()
-	defer c.memory.mu.Unlock()
-	c.memory.observer = observer
+// Observe passes every later change of a tenant's record to observer, in order, until stop is called. The record before
+// is zero for an id that was not remembered. Reader.Follow finds the changes of other coordinators, so no request is
+// needed. One change may stand for several, such as a deletion and a new tenant with the same id.
+// The observer must not wait, and must not call the Catalog or stop.
+func (c *Catalog) Observe(observer func(before, after coord.TenantRecord)) (stop func()) {
+	m := &c.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	registered := m.observers.PushBack(observer)
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.observers.Remove(registered)
+	}
 }
 
-// notifyObserver reports a changed record, unless the record is a revocation. The caller holds m.mu.
-func (m *memory) notifyObserver(before, after coord.TenantRecord) {
-	if _, revocation := after.Revocation(); !revocation && m.observer != nil {
-		m.observer(before, after)
+// notifyObservers reports a changed record, unless the record is a revocation. The caller holds m.mu.
+func (m *memory) notifyObservers(before, after coord.TenantRecord) {
+	if _, revocation := after.Revocation(); revocation {
+		return
+	}
+	for e := m.observers.Front(); e != nil; e = e.Next() {
+		e.Value.(func(before, after coord.TenantRecord))(before, after)
 	}
 }
 

@@ -37,6 +37,13 @@ func (b *batch) remove(key string) {
 	}
 }
 
+// shrink frees the room of an empty batch, which its map would otherwise keep.
+func (b *batch) shrink() {
+	if b.empty() {
+		*b = batch{}
+	}
+}
+
 // oldest yields the keys, oldest first, until the caller has left limit of them waiting. Keys whose read has failed do
 // not count. The caller may remove keys meanwhile, but must add none.
 func (b *batch) oldest(limit int) iter.Seq2[string, pendingKey] {

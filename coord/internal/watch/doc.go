@@ -31,5 +31,10 @@
 // A watch with a new prefix cancels the waiting request. The feed then advances to the end of the log with the old
 // filter, and continues with the new one. The watch itself asks the node for what lies between its position and there.
 //
+// A stream carries such a watch for each of many tenants, and follows the catalog to start and end them. Each tenant
+// keeps its own resume token, so that none holds back another. The tenants take turns (see queues), and hold little
+// memory in between. A stream reports a deletion only if the catalog records it for the keyspace of the consumer's
+// token, and always before a key of a successor (see streamedTenant).
+//
 // The command "make test PART=watch" tests this package.
 package watch

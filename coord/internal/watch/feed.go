@@ -22,6 +22,8 @@ const (
 	shortestWait = time.Nanosecond
 	// maxTail limits how many of a node's newest changes are kept in memory for the watches of a keyspace.
 	maxTail = 4 * cluster.ChangesPage
+	// maxRestingTail replaces maxTail while all watches of the keyspace rest. They ask the node for older changes.
+	maxRestingTail = 32
 	// maxReads and maxReadBytes limit the results of key reads that are cached for other watches of the keyspace.
 	maxReads     = 1024
 	maxReadBytes = 4 << 20
@@ -45,6 +47,7 @@ type feed struct {
 	version   uint64 // version identifies the topology whose nodes' change logs are read.
 	quorum    int    // quorum is the least number of replicas that store a committed version.
 	audiences audiences
+	active    int                   // active counts the watches that do not rest.
 	announced map[string]*announced // announced has the changed keys that the feed is about to read.
 	// tails has each node's newest changes, by the hash of the node's disk UUID (diskKey).
 	tails    map[uint64]*tail
@@ -72,6 +75,29 @@ func (f *feed) fail(fault error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.audiences.wakeAll()
+}
+
+// setResting notes whether a watch is between two batches. While all watches rest, the feed keeps no values and few
+// changes, because a coordinator may have such a feed for each of its tenants.
+func (f *feed) setResting(w *watch, resting bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case w.resting == resting:
+		return
+	case resting:
+		f.active--
+	default:
+		f.active++
+	}
+	w.resting = resting
+
+	if f.active == 0 {
+		f.forgetFinished()
+		for _, t := range f.tails {
+			t.trim()
+		}
+	}
 }
 
 // announceViews wakes all watches at each view after v, because a watch must follow a change of the ring even if none
@@ -162,6 +188,18 @@ func (f *feed) read(ctx context.Context, w *watch, id, after uint64) (coord.Chan
 			return p.Changes(ctx, f.keyspace, filterOf(w.audience.prefix), after, 0)
 		})
 	return pages[0], errs[0]
+}
+
+// reachesLogUnknownTo reports whether a node has recently responded in whose log a watch has no position.
+func (f *feed) reachesLogUnknownTo(w *watch) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for id := range w.peers {
+		if t := f.tails[id]; w.follower.logs[id] == nil && t != nil && time.Since(t.respondedAt) <= coord.WatchLag {
+			return true
+		}
+	}
+	return false
 }
 
 // missing returns the logs in which a watch may have yet to read a change from more than coord.WatchLag ago.

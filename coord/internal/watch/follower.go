@@ -197,6 +197,11 @@ func (f *follower) markLocked(key string, now time.Time) {
 // idle reports whether no key waits for a read.
 func (f *follower) idle() bool { return f.sealed.empty() && f.next.empty() }
 
+// drained reports whether only keys remain whose reads have failed, and may go on failing as long as an outage lasts.
+func (f *follower) drained() bool {
+	return (f.sealed.empty() || f.sealed.stalled()) && (f.next.empty() || f.next.stalled())
+}
+
 // awaitsListed reports whether a listed key may still wait for its read.
 func (f *follower) awaitsListed() bool { return f.sealed.listed || f.next.listed }
 

@@ -25,7 +25,7 @@ func TestFollowerOfAJoiningNode(t *testing.T) {
 			t.Fatalf("quorum %d: the watch begins again before the node has joined", quorum)
 		}
 		f.settle("shop")
-		resumed, err := resume(f.token, "shop")
+		resumed, err := resumeIn("shop", f.token)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -112,7 +112,7 @@ func (f *logFollower) report(key string, at uint64) {
 func (f *logFollower) expectToken(want uint64) {
 	f.t.Helper()
 	f.settle("shop")
-	resumed, err := resume(f.token, "shop")
+	resumed, err := resumeIn("shop", f.token)
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -168,4 +168,9 @@ func TestFollowerTokenPassesALockThatANewReadFindsGone(t *testing.T) {
 	}
 	f.found(&f.sealed, "a", &coord.Head{Timestamp: 9}, time.Now())
 	f.expectToken(2)
+}
+
+func resumeIn(keyspace string, token []byte) (*follower, error) {
+	parsed, err := parseToken(token)
+	return parsed.resume(keyspace), err
 }

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,8 @@ type Hub struct {
 
 	mu    sync.Mutex
 	feeds map[string]*feed // feeds is indexed by keyspace.
+	// streamedLogs counts the change logs that the watches of all streams over many tenants follow.
+	streamedLogs int
 
 	life     context.Context // life is the parent context of the goroutines that read the nodes' change logs.
 	stop     context.CancelFunc
@@ -81,6 +84,27 @@ func (h *Hub) Stats() Stats {
 	return Stats{Open: h.open.Load(), Resyncs: h.resyncs.Load(), Expiries: h.expiries.Load(), Steps: h.steps.Load()}
 }
 
+// maxStreamedLogs limits Hub.streamedLogs. Each log costs a goroutine, and a request to its node every tailWait.
+const maxStreamedLogs = 100_000
+
+// countLogs notes how many change logs a watch is about to follow, and fails if streams would then follow too many.
+// Any other watch has a request of its own, and so counts for the limits on connections.
+func (h *Hub) countLogs(w *watch, logs int) error {
+	if !w.takesTurns {
+		return nil
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	total := h.streamedLogs - w.countedLogs + logs
+	if total > maxStreamedLogs {
+		return fmt.Errorf("%w: the watches over many tenants follow %d change logs here, and at most %d are allowed; "+
+			"watch shards at several coordinators", coord.ErrOverloaded, h.streamedLogs, maxStreamedLogs)
+	}
+	h.streamedLogs = total
+	w.countedLogs = logs
+	return nil
+}
+
 func (h *Hub) join(w *watch) *feed {
 	h.open.Add(1)
 	h.mu.Lock()
@@ -94,6 +118,7 @@ func (h *Hub) join(w *watch) *feed {
 	}
 	f.mu.Lock()
 	f.audiences.add(w, f.tails)
+	f.active++
 	f.mu.Unlock()
 	return f
 }
@@ -102,7 +127,9 @@ func (h *Hub) leave(w *watch) {
 	h.open.Add(-1)
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.streamedLogs -= w.countedLogs
 	f := w.feed
+	f.setResting(w, true)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.audiences.remove(w)

@@ -236,3 +236,19 @@ func (f *feed) forget(l *keyRead) {
 		f.bytes -= len(l.Version.Value)
 	}
 }
+
+// forgetFinished empties the cache that watches share. The caller holds mu.
+func (f *feed) forgetFinished() {
+	if len(f.reads) == 0 {
+		return
+	}
+	running := map[string]*keyRead{} // A new map frees the room of the old one.
+	for key, l := range f.reads {
+		if l.running {
+			running[key] = l
+		}
+	}
+	f.reads = running
+	f.finished = nil
+	f.bytes = 0
+}

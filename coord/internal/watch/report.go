@@ -12,6 +12,8 @@ type announced struct {
 	version coord.Ballot
 	reports int
 	pause   *time.Timer
+	// wanted is unset if only watches that take turns await the version. They are woken, and read in their turn.
+	wanted bool
 }
 
 // report takes a change from a node's log, and returns true if the caller must now call prefetch.
@@ -21,6 +23,7 @@ type announced struct {
 func (f *feed) report(c *coord.KeyChange) bool {
 	l := f.reads[c.Key]
 	awaited := false
+	wanted := false
 	if l != nil && l.running {
 		return false
 	}
@@ -34,6 +37,7 @@ func (f *feed) report(c *coord.KeyChange) bool {
 				w.signal()
 			case len(w.wake) == 0: // The feed reads no keys for a watch that has not reacted to its last signal.
 				awaited = true
+				wanted = wanted || !w.takesTurns
 			}
 		}
 	}
@@ -46,6 +50,7 @@ func (f *feed) report(c *coord.KeyChange) bool {
 		a = &announced{pause: time.AfterFunc(readPause, func() { f.prefetch(key) })}
 		f.announced[key] = a
 	}
+	a.wanted = a.wanted || wanted
 	switch order := c.Version.Compare(a.version); {
 	case order > 0:
 		a.version = c.Version
@@ -68,11 +73,11 @@ func (f *feed) prefetch(key string) {
 func (f *feed) beginPrefetch(key string) (_ *keyRead, begun bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	version := f.announced[key].version
+	a := f.announced[key]
 	delete(f.announced, key)
-	if f.reading < maxReading {
+	if a.wanted && f.reading < maxReading {
 		l := f.readOf(key)
-		begun = !l.running && !includes(&l.Version.Head, version, f.hub.wall) && l.begin(version, true)
+		begun = !l.running && !includes(&l.Version.Head, a.version, f.hub.wall) && l.begin(a.version, true)
 	}
 	l := f.reads[key]
 	if l == nil || !l.running {

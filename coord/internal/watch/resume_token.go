@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
@@ -15,8 +14,16 @@ import (
 //
 //	format (1) | keyspace (8 bytes) | epoch | number of logs | each: disk (8 bytes), position, 1 if done
 //
-// Numbers without a size are varints. Keyspaces and disks are the first bytes of a hash.
-const tokenFormat = 1
+// A stream over many tenants also names the cluster, because a keyspace is unique only within one:
+//
+//	format (2) | cluster (8 bytes) | a token of format 1
+//
+// Numbers without a size are varints. Clusters, keyspaces and disks are the first bytes of a hash.
+// A token without logs names only its keyspace, and resumes with a listing.
+const (
+	tokenFormat        = 1
+	clusterTokenFormat = 2
+)
 
 // diskKey hashes the UUID of a storage node's disk. The hash names the node's change log in maps and resume tokens.
 func diskKey(uuid string) uint64 {
@@ -73,46 +80,91 @@ func (f *follower) appendToken(dst []byte, keyspace string) []byte {
 	return dst
 }
 
+// listingToken returns the token of a keyspace without any log.
+func listingToken(keyspace string) []byte { return new(follower).appendToken(nil, keyspace) }
+
+// withCluster returns a token of tokenFormat in clusterTokenFormat.
+func withCluster(token []byte, cluster string) []byte {
+	named := append(make([]byte, 0, 9+len(token)), clusterTokenFormat)
+	named = binary.BigEndian.AppendUint64(named, diskKey(cluster))
+	return append(named, token...)
+}
+
 var errToken = errors.New("it was not returned by a watch")
 
-// resume returns the state of a watch that continues after a resume token. The result is nil if the token belongs to
-// the keyspace of a deleted tenant with the same id.
-func resume(token []byte, keyspace string) (*follower, error) {
-	fault := fmt.Errorf("%w: resume token: %w", coord.ErrInvalidRequest, errToken)
-	if len(token) < 9 || token[0] != tokenFormat {
-		return nil, fault
+// resumeToken is a decoded token.
+type resumeToken struct {
+	cluster  uint64 // cluster is the hash of the cluster's id, or 0 if the token names none.
+	keyspace uint64
+	checkpoint
+	plain []byte // plain is the token in tokenFormat.
+}
+
+// parseToken decodes a token of either format, or fails with errToken.
+func parseToken(token []byte) (t resumeToken, err error) {
+	if len(token) >= 9 && token[0] == clusterTokenFormat {
+		t.cluster = binary.BigEndian.Uint64(token[1:])
+		token = token[9:]
 	}
-	f := &follower{logs: map[uint64]*followedLog{}, token: token, settled: token}
-	same := binary.BigEndian.Uint64(token[1:]) == diskKey(keyspace)
+	if len(token) < 9 || token[0] != tokenFormat {
+		return t, errToken
+	}
+	t.plain = token
+	t.keyspace = binary.BigEndian.Uint64(token[1:])
+
 	rest := token[9:]
-	number := func() (value uint64) {
+	number := func() uint64 {
 		value, n := binary.Uvarint(rest)
 		if n <= 0 {
-			rest = nil
+			err = errToken
 			return 0
 		}
 		rest = rest[n:]
 		return value
 	}
-	f.epoch = number()
+	t.epoch = number()
 	for logs := number(); logs > 0; logs-- {
 		if len(rest) < 10 {
-			return nil, fault
+			return t, errToken
 		}
 		id := binary.BigEndian.Uint64(rest)
 		rest = rest[8:]
 		at := number()
 		if len(rest) == 0 || at == 0 {
-			return nil, fault
+			return t, errToken
 		}
-		f.logs[id] = &followedLog{at: at, settled: at, done: rest[0] == 1}
+		t.logs = append(t.logs, logPosition{id: id, at: at, done: rest[0] == 1})
 		rest = rest[1:]
 	}
 	if len(rest) != 0 {
-		return nil, fault
+		return t, errToken
 	}
-	if !same {
-		return nil, nil
+	return t, err
+}
+
+// resume returns the state of a watch that continues after the token. The result is nil if the watch must begin with a
+// listing: the token has no log, or belongs to another keyspace, such as that of a deleted tenant with the same id.
+func (t *resumeToken) resume(keyspace string) *follower {
+	if t.keyspace != diskKey(keyspace) || len(t.logs) == 0 {
+		return nil
 	}
-	return f, nil
+	f := &follower{epoch: t.epoch, logs: map[uint64]*followedLog{}, token: t.plain, settled: t.plain}
+	for _, l := range t.logs {
+		f.logs[l.id] = &followedLog{at: l.at, settled: l.at, done: l.done}
+	}
+	return f
+}
+
+// keyspaceAmong returns the token's keyspace if it is that of a record's tenant, or of one of its predecessors in the
+// same cluster. Otherwise the result is "".
+func (t *resumeToken) keyspaceAmong(r coord.TenantRecord, cluster string) string {
+	if r.ID == "" || (t.cluster != 0 && t.cluster != diskKey(cluster)) {
+		return ""
+	}
+	for older := range r.Generation + 1 {
+		if keyspace := coord.TenantKeyspace(r.ID, r.Generation-older); diskKey(keyspace) == t.keyspace {
+			return keyspace
+		}
+	}
+	return ""
 }

@@ -75,6 +75,8 @@ func (t *tail) nextRequest(cancel context.CancelFunc) (filter coord.KeyFilter, a
 // run fetches new changes from the node until ctx ends.
 func (t *tail) run(ctx context.Context) {
 	f := t.feed
+	// Each watched keyspace has a tail, so a node that is down must not be asked by each of them all the time.
+	retry := backoff.Backoff{First: protocol.PollMax, Limit: watchComplete}
 	for ctx.Err() == nil {
 		request, cancel := context.WithCancel(ctx)
 		filter, end, wait := t.nextRequest(cancel)
@@ -96,8 +98,10 @@ func (t *tail) run(ctx context.Context) {
 				f.prefetch(key)
 			}
 		}
-		if again && !backoff.Sleep(ctx, protocol.PollMax) {
-			return
+		if again {
+			backoff.Sleep(ctx, retry.Next())
+		} else {
+			retry.Reset()
 		}
 	}
 }
@@ -161,12 +165,34 @@ func (t *tail) add(page *coord.ChangesPage) (due []string) {
 			due = append(due, c.Key)
 		}
 	}
-	for len(t.news) > maxTail {
+	t.trim()
+	return due
+}
+
+// trim forgets the oldest changes beyond the tail's limit. The caller holds feed.mu.
+func (t *tail) trim() {
+	f := t.feed
+	limit := maxTail
+	if f.active == 0 {
+		limit = maxRestingTail
+	}
+	if len(t.news) <= limit {
+		return
+	}
+
+	for len(t.news) > limit {
 		oldest := &t.news[0]
 		for a := range f.audiences.of(oldest.Key) {
 			a.windows[t].dropThrough(oldest.At)
 		}
 		t.dropThrough(oldest.At)
 	}
-	return due
+
+	if f.active == 0 {
+		// The dropped changes stay in their arrays until an append needs more room, which may never happen.
+		t.news = slices.Clone(t.news)
+		for _, a := range f.audiences.byPrefix {
+			a.windows[t].news = slices.Clone(a.windows[t].news)
+		}
+	}
 }

@@ -46,7 +46,13 @@ type watch struct {
 	audience *audience
 	behind   atomic.Bool // behind is set while changes stay in the logs, because the next batch has no room.
 
-	// feed.mu guards the next four fields.
+	// takesTurns is set for one of the many watches of a stream (see streamedTenant). Such a watch reads keys only in
+	// its turns, and sends one batch before it takes the next.
+	takesTurns  bool
+	countedLogs int // countedLogs is the watch's share of Hub.streamedLogs.
+
+	// feed.mu guards the next five fields.
+	resting bool // resting is set between the batches of a watch that takes turns.
 	// lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
 	lastKey     string
 	lastVersion coord.Head
@@ -78,27 +84,38 @@ type watch struct {
 // is deleted. Each change is sent at least once, usually after a few milliseconds.
 func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error {
 	ctx = guard.Pinned(ctx) // The watch ends with its tenant, even if a later tenant has the id by the next step.
-	_, tenant, err := h.cluster.Tenants.Await(ctx, req.Tenant, time.Time{})
+	w, err := h.newWatch(ctx, req, send)
 	if err != nil {
 		return err
+	}
+	return w.run(ctx, w.step)
+}
+
+// newWatch looks up the tenant, and returns a watch that has not begun.
+func (h *Hub) newWatch(
+	ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error,
+) (*watch, error) {
+	_, tenant, err := h.cluster.Tenants.Await(ctx, req.Tenant, time.Time{})
+	if err != nil {
+		return nil, err
 	}
 	w := &watch{
 		hub: h, req: req, send: send, keyspace: tenant.Keyspace, began: time.Now(),
 		wake: make(chan struct{}, 1), due: true,
 	}
 	if req.Token != nil {
-		if w.follower, err = resume(req.Token, w.keyspace); err != nil {
-			return err
+		token, err := parseToken(req.Token)
+		if err != nil {
+			return nil, fmt.Errorf("%w: resume token: %w", coord.ErrInvalidRequest, err)
 		}
+		w.follower = token.resume(w.keyspace)
 	}
 	if w.follower == nil {
 		w.restart(req.Token == nil && req.FromNow)
 	}
 	w.follower.wall = h.wall
 	w.follower.tombstoneGrace = h.tombstoneGrace
-	w.feed = h.join(w)
-	defer h.leave(w)
-	return w.run(ctx)
+	return w, nil
 }
 
 // restart forgets the positions in the nodes' change logs. The watch then sends all existing keys,
@@ -132,7 +149,11 @@ func (w *watch) signal() {
 	}
 }
 
-func (w *watch) run(ctx context.Context) error {
+// run calls step whenever the watch may have something to do, until ctx ends or step fails.
+func (w *watch) run(ctx context.Context, step func(context.Context) error) error {
+	w.feed = w.hub.join(w)
+	defer w.hub.leave(w)
+
 	var quiet atomic.Bool
 	idle := time.AfterFunc(watchIdle, func() { quiet.Store(true); w.signal() })
 	soon := time.AfterFunc(watchComplete, w.signal)
@@ -140,7 +161,7 @@ func (w *watch) run(ctx context.Context) error {
 	defer soon.Stop()
 	defer context.AfterFunc(ctx, w.signal)()
 	for {
-		if err := w.step(ctx); err != nil {
+		if err := step(ctx); err != nil {
 			if ctx.Err() != nil {
 				return cluster.AbandonError(ctx)
 			}
@@ -149,7 +170,7 @@ func (w *watch) run(ctx context.Context) error {
 		switch {
 		case !w.follower.idle() || w.listing:
 			soon.Reset(watchRetry)
-		case w.due || w.incomplete || len(w.unread) > 0 || len(w.follower.locked) > 0:
+		case w.due || w.missesReachableLog() || len(w.unread) > 0 || len(w.follower.locked) > 0:
 			soon.Reset(watchComplete)
 		default:
 			soon.Stop()
@@ -180,6 +201,11 @@ func (w *watch) step(ctx context.Context) error {
 	if err := w.follow(ctx); err != nil {
 		return err
 	}
+	// Thousands of tenants may wait for their next turn, so each must hold no more than one batch of keys.
+	if w.takesTurns && !w.follower.drained() {
+		return w.update()
+	}
+
 	// The listing comes first, because busy writers could fill every batch.
 	if err := w.list(ctx); err != nil {
 		return err
@@ -199,23 +225,20 @@ func (w *watch) step(ctx context.Context) error {
 // follow switches the watch to the change logs of the current ring's nodes.
 func (w *watch) follow(ctx context.Context) error {
 	// Tenants.Await takes a lock that all watches of the tenant share, and is needed only for a new view.
-	if v := w.hub.cluster.View(); v == w.view && !w.incomplete {
-		if tenant, err := w.hub.cluster.Tenants.Cached(ctx, w.req.Tenant, v.Topology.TenantsEpoch); err != nil ||
-			tenant.Keyspace == w.keyspace {
-			return err
-		}
+	if w.follows(w.hub.cluster.View()) && !w.tenantIsGone() {
+		return nil
 	}
 
 	for {
 		v, tenant, err := w.hub.cluster.Tenants.Await(ctx, w.req.Tenant, time.Time{})
-		if err != nil {
+		if err != nil || w.follows(v) {
 			return err
-		}
-		if v == w.view && !(w.incomplete && time.Since(w.checked) > watchComplete) {
-			return nil
 		}
 
 		ring, peers := logsOf(v, tenant, w.req.Prefix)
+		if err := w.hub.countLogs(w, len(peers)); err != nil {
+			return err
+		}
 		fresh := make([]*cluster.Peer, 0, len(peers))
 		for id, p := range peers {
 			if w.follower.logs[id] == nil {
@@ -271,6 +294,24 @@ func (w *watch) follow(ctx context.Context) error {
 		w.feed.follow(v, tenant, w.audience, peers)
 		return nil
 	}
+}
+
+// follows reports whether the watch reads all logs of a view that it can reach now.
+func (w *watch) follows(v *cluster.View) bool {
+	return v == w.view && (time.Since(w.checked) <= watchComplete || !w.missesReachableLog())
+}
+
+// missesReachableLog reports whether a node responds whose log the watch has begun without. The feed's tail finds that
+// out, so that no step waits for a node that is still silent.
+func (w *watch) missesReachableLog() bool { return w.incomplete && w.feed.reachesLogUnknownTo(w) }
+
+// tenantIsGone reports whether the watch's tenant is known to be deleted. It never loads the tenant, because thousands
+// of idle watches would keep the metadata store busy, and push the tenants with requests out of the cache.
+func (w *watch) tenantIsGone() bool {
+	if tenant, cached := w.hub.cluster.Tenants.Peek(w.req.Tenant); cached {
+		return tenant.Keyspace != w.keyspace
+	}
+	return w.hub.cluster.Catalog().KnownDeleted(w.keyspace)
 }
 
 // read passes new entries of the nodes' change logs to follower.read, while the next batch has room. The logs take

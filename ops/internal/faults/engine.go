@@ -18,6 +18,7 @@ func (f *Injector) Engine(e *entry.Engine) *entry.Engine {
 	faulty.StartWrite = wrapper.StartWrite
 	faulty.Transactions = wrapper
 	faulty.Watch = wrapper.Watch
+	faulty.WatchTenants = wrapper.WatchTenants
 	return &faulty
 }
 
@@ -96,13 +97,26 @@ func (e *engine) Transact(ctx context.Context, req coord.TransactionRequest) (co
 }
 
 func (e *engine) Watch(ctx context.Context, req coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+	return e.untilReset(ctx, func(ctx context.Context) error {
+		if req.Lease {
+			go e.faults.resyncOnAdvance(ctx, e.faults.nextAdvance(), send)
+		}
+		return e.inner.Watch(ctx, req, send)
+	})
+}
+
+func (e *engine) WatchTenants(
+	ctx context.Context, req coord.WatchTenantsRequest, send func(coord.TenantUpdate) error,
+) error {
+	return e.untilReset(ctx, func(ctx context.Context) error { return e.inner.WatchTenants(ctx, req, send) })
+}
+
+// untilReset runs a watch, and ends it with coord.ErrShuttingDown when the Injector's life ends.
+func (e *engine) untilReset(ctx context.Context, watch func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(e.faults.life, cancel)()
-	if req.Lease {
-		go e.faults.resyncOnAdvance(ctx, e.faults.nextAdvance(), send)
-	}
-	err := e.inner.Watch(ctx, req, send)
+	err := watch(ctx)
 	if e.faults.life.Err() != nil {
 		return coord.ErrShuttingDown
 	}

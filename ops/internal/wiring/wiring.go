@@ -17,7 +17,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 		StampTime: e.StampTime, ClusterVersion: e.ClusterVersion, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
 		Records: e.Cluster.Catalog(),
 		Query:   e.Queries.Query, Indexes: e.Indexes.Known,
-		ChargeScansTo: e.Cluster.ChargeScansTo,
+		ChargeScansTo: e.Cluster.ChargeScansTo, WatchTenants: e.Watches.WatchTenants,
 	}
 }
 

@@ -1,0 +1,127 @@
+package watch
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// maxSilence is how long a running watch may send nothing, not even an empty update, before its stream says so.
+const maxSilence = 2 * watchIdle
+
+var errSilent = fmt.Errorf("%w: the watch has sent nothing for %v, because too few storage nodes respond, "+
+	"or a transaction does not end", coord.ErrNoQuorum, maxSilence)
+
+// attempt is one watch of a streamedTenant.
+type attempt struct {
+	*streamedTenant
+	watch *watch
+
+	begun  bool // begun is set once the consumer has got an update.
+	resync bool // resync is that of the last update.
+	// heard is when the watch has last had an update. Waits for a turn or for the tenant's rate postpone it.
+	heard     time.Time
+	forgotten time.Time // forgotten is when the watch has last forgotten which versions it has sent.
+}
+
+// step runs a step of the watch in the tenant's turn, and ends the turn with the watch's batch.
+func (a *attempt) step(ctx context.Context) error {
+	w := a.watch
+	queued := time.Now()
+	if err := a.turn.take(ctx, w.listing); err != nil {
+		return err
+	}
+	a.heard = a.heard.Add(time.Since(queued))
+
+	w.feed.setResting(w, false)
+	readsLogs := w.follower.drained()
+	if err := w.step(ctx); err != nil {
+		return err
+	}
+	if w.follower.drained() {
+		a.rest()
+		if !readsLogs {
+			w.signal() // The signals for changes that have arrived during the batch are used up.
+		}
+	}
+
+	if time.Since(a.heard) < maxSilence {
+		return nil
+	}
+	a.heard = time.Now()
+	return a.send(coord.TenantUpdate{Err: errSilent})
+}
+
+// rest ends the turn, and frees what only a busy watch needs.
+func (a *attempt) rest() {
+	a.turn.end()
+	w := a.watch
+	if !w.follower.idle() {
+		return // The feed must remember the failed reads, or their retries would never ask all replicas.
+	}
+
+	w.feed.setResting(w, true)
+	w.follower.sealed.shrink()
+	w.follower.next.shrink()
+	// The sent versions save reads while the slower replicas report them, which is soon over.
+	if time.Since(a.forgotten) >= coord.WatchLag {
+		a.forgotten = time.Now()
+		clear(w.follower.sent[:])
+	}
+}
+
+// forward passes an update of the watch to the consumer, with a token that names the keyspace.
+func (a *attempt) forward(ctx context.Context, u coord.WatchUpdate) error {
+	defer func() { a.heard = time.Now() }()
+	if len(u.Token) == 0 {
+		// Without a token, the consumer could hold keys of a tenant whose deletion it is never told of.
+		u.Token = listingToken(a.watch.keyspace)
+	}
+	u.Token = withCluster(u.Token, a.stream.hub.cluster.View().Topology.Cluster)
+
+	if u.Resync && !a.resync {
+		reset := coord.TenantUpdate{WatchUpdate: coord.WatchUpdate{Token: u.Token, Resync: true}, Reset: true}
+		if err := a.sendUpdate(reset); err != nil {
+			return err
+		}
+	}
+
+	repeats := a.begun && !a.heldUp && u.Resync == a.resync && bytes.Equal(u.Token, a.token)
+	if len(u.Keys) == 0 && repeats {
+		return nil
+	}
+	if err := a.sendUpdate(coord.TenantUpdate{WatchUpdate: u}); err != nil {
+		return err
+	}
+	if len(u.Keys) > 0 {
+		a.pause(ctx)
+	}
+	return ctx.Err()
+}
+
+func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
+	if err := a.send(u); err != nil {
+		return err
+	}
+	a.token = u.Token
+	a.begun = true
+	a.resync = u.Resync
+	if !u.Resync {
+		a.retry.Reset()
+	}
+	return nil
+}
+
+// pause waits for the tenant's rate, without a turn.
+func (a *attempt) pause(ctx context.Context) {
+	if a.stream.req.Pause == nil {
+		return
+	}
+	if wait := a.stream.req.Pause(a.id); wait != nil {
+		a.turn.end()
+		wait(ctx)
+	}
+}
