@@ -7,7 +7,6 @@ import (
 	"iter"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/pairdb/coordinator/ops/pairdbtest"
 	"github.com/pairdb/coordinator/rpc/client"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // start returns a cluster, a client that leaves lost responses to its caller, and a context that ends a stuck test.
@@ -367,126 +365,6 @@ func TestAnEmailHasOneUser(t *testing.T) {
 	}
 	must(t, db.Transact(ctx, func(tx *client.Tx) error { return DeleteEmail(tx, secret, ada) }))
 	equal(t, stored(t, db, ""), nil)
-}
-
-// newTenant creates a tenant, and returns a client for it.
-func newTenant(t *testing.T, cluster *pairdbtest.Cluster, id string) *client.Client {
-	t.Helper()
-	admin := pb.NewCoordinatorServiceClient(cluster.Client.Conn())
-	_, err := admin.CreateTenant(t.Context(), &pb.CreateTenantRequest{TenantId: id})
-	must(t, err)
-	return cluster.Dial(client.Options{Tenant: id})
-}
-
-func TestJobsSurviveASlowOrDeadProducerAndADeadWorker(t *testing.T) {
-	cluster, db, ctx := start(t)
-	shared := newTenant(t, cluster, SharedTenant)
-	crash := errors.New("crash")
-	crashes := func(_, _ string) error { return crash }
-	passOver := func(do func(tenant, body string) error, patience time.Duration) (failures error) {
-		for reminder, err := range shared.Keys(ctx, "reminder/") {
-			failures = errors.Join(failures, err, FollowUp(ctx, db, reminder, do, patience))
-		}
-		return failures
-	}
-
-	equal(t, crash, db.Transact(ctx, func(tx *client.Tx) error {
-		must(t, AddJob(ctx, tx, db, "default", "never", 0))
-		return crash
-	}))
-	// The worker cancels the job of the first run, and waits for that of the second.
-	var patience time.Duration
-	must(t, db.Transact(ctx, func(tx *client.Tx) error {
-		must(t, AddJob(ctx, tx, db, "default", "invoice", 0))
-		must(t, passOver(crashes, patience))
-		patience = time.Hour
-		return nil
-	}))
-	equal(t, errors.Is(passOver(crashes, 0), crash), true)
-
-	var done []string
-	record := func(tenant, body string) error {
-		done = append(done, tenant+"="+body)
-		return nil
-	}
-	must(t, passOver(record, 0))
-	equal(t, done, []string{"default=invoice"})
-	equal(t, append(stored(t, db, "job/"), stored(t, shared, "")...), nil)
-
-	// A restored job has no reminder.
-	must(t, db.Transact(ctx, func(tx *client.Tx) error { return AddJob(ctx, tx, db, "default", "restored", 0) }))
-	_, err := shared.DeleteRange(ctx, client.Range{Prefix: "reminder/"})
-	must(t, err)
-	must(t, RemindAgain(ctx, shared, "default")) // The client may have any tenant.
-	must(t, passOver(record, 0))
-	equal(t, done, []string{"default=invoice", "default=restored"})
-}
-
-func TestRemindAgainReadsEveryPageOfJobs(t *testing.T) {
-	cluster, db, ctx := start(t)
-	shared := newTenant(t, cluster, SharedTenant)
-	jobs := map[string][]byte{}
-	for i := range 1001 {
-		jobs[fmt.Sprint("job/invoice-", i)] = []byte("invoice")
-	}
-	must(t, db.PutMany(ctx, jobs))
-
-	must(t, RemindAgain(ctx, db, "default"))
-	equal(t, len(stored(t, shared, "reminder/default/")), len(jobs))
-}
-
-func TestWorkerPassesOverFailingFrozenDeletedAndLaterJobs(t *testing.T) {
-	cluster, db, ctx := start(t)
-	shared := newTenant(t, cluster, SharedTenant)
-	delays := map[string]time.Duration{
-		"works": -time.Hour, "deleted": -time.Minute, "fails": 0, "frozen": 0, "leaves": 0, "waits": time.Hour,
-	}
-	for tenant, delay := range delays {
-		add := func(tx *client.Tx) error { return AddJob(ctx, tx, db, tenant, "invoice", delay) }
-		must(t, newTenant(t, cluster, tenant).Transact(ctx, add))
-	}
-	admin := pb.NewCoordinatorServiceClient(db.Conn())
-	_, err := admin.DeleteTenant(ctx, &pb.DeleteTenantRequest{TenantId: "leaves"})
-	must(t, err)
-	_, err = admin.SetTenant(ctx, &pb.SetTenantRequest{TenantId: "frozen", Frozen: new(true)})
-	must(t, err)
-	for tenant, want := range map[string]error{"leaves": client.ErrTenantNotFound, "frozen": client.ErrTenantFrozen} {
-		reminder, err := NextKey(ctx, shared, "reminder/"+tenant+"/", "")
-		must(t, err)
-		err = FollowUp(ctx, db, reminder, func(_, _ string) error { return errors.New("the job has run") }, 0)
-		equal(t, errors.Is(err, want), true)
-	}
-
-	called := make(chan string, 10)
-	running, stop := context.WithCancel(ctx)
-	var worker sync.WaitGroup
-	defer worker.Wait()
-	defer stop()
-	worker.Go(func() {
-		_ = Work(running, db, func(tenant, _ string) error {
-			called <- tenant
-			own := client.ListRequest{Prefix: "reminder/" + tenant, Values: true}
-			for reminder, err := range shared.List(ctx, own) {
-				if due, _ := strconv.ParseFloat(string(reminder.Value), 64); due < float64(time.Now().Unix()+30) {
-					t.Errorf("%q (%v) is not postponed, so its job could kill every worker", reminder.Key, err)
-				}
-			}
-			if tenant == "fails" {
-				return errors.New("crash")
-			}
-			// The worker has seen that reminder already.
-			_, err := shared.DeleteRange(ctx, client.Range{Prefix: "reminder/deleted/"})
-			return err
-		})
-	})
-
-	next := pull(t, shared.Watch(ctx, client.WatchRequest{Prefix: "reminder/"}))
-	for len(stored(t, shared, "reminder/")) > 4 {
-		next()
-	}
-	left := stored(t, shared, "reminder/")
-	equal(t, strings.Contains(left[0], "/fails/") && strings.Contains(left[3], "/waits/"), true)
-	equal(t, []string{<-called, <-called}, []string{"works", "fails"})
 }
 
 func TestReport(t *testing.T) {

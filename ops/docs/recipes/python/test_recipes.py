@@ -1,8 +1,7 @@
 """Runs each recipe against a real cluster, with a fault."""
 
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import date, datetime, timedelta, timezone, tzinfo
@@ -23,7 +22,6 @@ from jobs import Job, _count, claim, enqueue, finish
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
 from payments import pay
-from reminders import SHARED, add_job, follow_up, remind_again, work
 from report import read_together, report, running_totals, save_order
 
 
@@ -271,69 +269,6 @@ def test_an_email_has_one_user(pairdb_cluster: Cluster, db: Client) -> None:
     assert find_user(db, b"secret", "ada@example.com") is None
     db.transact(lambda tx: delete_email(tx, b"secret", ada))
     assert stored(db, "") == {}
-
-
-def test_jobs_survive_a_slow_or_dead_producer_and_a_dead_worker(db: Client) -> None:
-    db.create_tenant(SHARED)
-    shared = db.for_tenant(SHARED)
-    done: list[str] = []
-    patience = iter([0, 3600])
-
-    def crash(*_: object) -> None:
-        raise RuntimeError("crash")
-
-    def pass_over(do: Callable[[str, str], None], patience: float = 0) -> None:
-        for reminder in list(shared.keys("reminder/")):
-            follow_up(db, reminder, do, patience)
-
-    def dead(tx: Transaction) -> None:
-        add_job(tx, db, "default", "never")
-        crash()
-
-    def slow(tx: Transaction) -> None:
-        add_job(tx, db, "default", "invoice")
-        # The worker cancels the job of the first run, and waits for that of the second.
-        pass_over(crash, next(patience))
-
-    with pytest.raises(RuntimeError, match="crash"):
-        db.transact(dead)
-    db.transact(slow)
-    with pytest.raises(RuntimeError, match="crash"):
-        pass_over(crash)
-    pass_over(lambda tenant, body: done.append(f"{tenant}={body}"))
-    assert done == ["default=invoice"]
-    assert stored(db, "job/") == stored(shared, "") == {}
-
-    # A restored job has no reminder.
-    db.transact(lambda tx: add_job(tx, db, "default", "restored"))
-    shared.delete_range("reminder/")
-    remind_again(db, "default")
-    pass_over(lambda tenant, body: done.append(f"{tenant}={body}"))
-    assert done == ["default=invoice", "default=restored"]
-
-
-def test_the_worker_passes_over_failing_deleted_and_later_jobs(db: Client) -> None:
-    def add(tenant: str, delay: float) -> None:
-        db.create_tenant(tenant)
-        db.for_tenant(tenant).transact(lambda tx: add_job(tx, db, tenant, "invoice", delay))
-
-    db.create_tenant(SHARED)
-    for name, seconds in {"a-fails": 0, "b-leaves": 0, "c-waits": 3600, "d-works": -60, "e-deleted": 0}.items():
-        add(name, seconds)
-    db.delete_tenant("b-leaves")
-    called, stop = [], Event()
-
-    def do(tenant: str, body: str) -> None:
-        (due,) = stored(db.for_tenant(SHARED), f"reminder/{tenant}").values()
-        called.append((tenant, float(due) > time.time() + 30))  # Unless postponed, a job could kill every worker.
-        if tenant == "a-fails":
-            raise RuntimeError("crash")
-        db.for_tenant(SHARED).delete_range("reminder/e-deleted/")  # The worker has seen that reminder already.
-        stop.set()
-
-    work(db, do, stop)
-    assert called == [("d-works", True), ("a-fails", True)]
-    assert [key.split("/")[1] for key in db.for_tenant(SHARED).keys("reminder/")] == ["a-fails", "b-leaves", "c-waits"]
 
 
 def test_report(pairdb_cluster: Cluster, db: Client) -> None:

@@ -1,7 +1,9 @@
 // Runs each recipe against a real cluster, with a fault.
 import assert from "node:assert/strict";
+import { EventEmitter, once } from "node:events";
 import test, { after, beforeEach } from "node:test";
 import { isDeepStrictEqual } from "node:util";
+import type { Client } from "pairdb";
 import { startCluster } from "pairdb/testing";
 import { book } from "./booking.js";
 import { followConfig, setConfig } from "./config.js";
@@ -13,8 +15,8 @@ import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
 import { claim, enqueue, finish } from "./queue.js";
-import { addJob, followUp, remindAgain, SHARED, work } from "./reminders.js";
 import { readTogether, report, runningTotals, saveOrder } from "./report.js";
+import { addJob, type Job, PER_TENANT, PER_WORKER, Worker } from "./workers.js";
 
 const HOUR = 3_600_000;
 const cluster = await startCluster();
@@ -212,58 +214,92 @@ test("an e-mail address has one user", async () => {
   assert.deepEqual(await stored(""), []);
 });
 
-test("jobs survive a slow or dead producer, and a dead worker", async () => {
-  const shared = await cluster.newTenant(SHARED);
-  const crash = () => Promise.reject(new Error("crash"));
-  async function passOver(doJob: (tenant: string, body: string) => Promise<void>, patience = 0) {
-    for await (const reminder of shared.keys({ prefix: "reminder/" })) await followUp(db, reminder, doJob, patience);
-  }
+/** Waits until a tenant has this many keys with a prefix. */
+async function untilCount(tenant: Client, prefix: string, count: number): Promise<void> {
+  for await (const _ of tenant.watch(prefix)) if ((await stored(prefix, tenant)).length === count) return;
+}
 
-  const dead = db.transact((tx) => addJob(tx, db, "default", "never").then(crash));
-  await assert.rejects(dead, /crash/);
-  const patience = [0, HOUR]; // The worker cancels the job of the first run, and waits for that of the second.
-  await db.transact(async (tx) => {
-    await addJob(tx, db, "default", "invoice");
-    await passOver(crash, patience.shift());
+/** Runs a worker with two attempts and a short backoff, until the result is disposed. */
+function working(doJob: (job: Job) => Promise<unknown>): AsyncDisposable {
+  const stop = new AbortController();
+  const running = new Worker(db, doJob, { attempts: 2, timeout: HOUR, backoff: 10 }).run(stop.signal);
+  return {
+    async [Symbol.asyncDispose]() {
+      stop.abort();
+      await running;
+    },
+  };
+}
+
+test("a worker does the jobs that are due, and sets aside those that keep failing", async () => {
+  const acme = await cluster.newTenant("acme");
+  await acme.put("job/malformed", "{");
+  await acme.transact((tx) => {
+    addJob(tx, "works");
+    addJob(tx, "fails");
+    addJob(tx, "later", HOUR);
   });
-  await assert.rejects(passOver(crash), /crash/);
-  const done: string[] = [];
-  await passOver(async (tenant, body) => void done.push(`${tenant}=${body}`));
-  assert.deepEqual(done, ["default=invoice"]);
-  assert.deepEqual([...(await stored("job/")), ...(await stored("", shared))], []);
-
-  // A restored job has no reminder.
-  await db.transact((tx) => addJob(tx, db, "default", "restored"));
-  await shared.deleteRange({ prefix: "reminder/" });
-  await remindAgain(db, "default");
-  await passOver(async (tenant, body) => void done.push(`${tenant}=${body}`));
-  assert.deepEqual(done, ["default=invoice", "default=restored"]);
+  const calls: string[] = [];
+  await using _ = working(async (job) => {
+    calls.push(`${job.tenant} ${job.body} ${job.attempts}`);
+    if (job.body === "fails") throw new Error("crash");
+  });
+  await untilCount(acme, "job/", 1);
+  assert.deepEqual(calls.sort(), ["acme fails 1", "acme fails 2", "acme works 1"]);
+  assert.match((await stored("failed/", acme)).join(), /^failed.*"fails".*,failed\/malformed=/);
 });
 
-test("the worker passes over failing, deleted and later jobs", async () => {
-  const shared = await cluster.newTenant(SHARED);
-  const delays = { "a-fails": 0, "b-leaves": 0, "c-waits": HOUR, "d-works": -HOUR, "e-deleted": 0 };
-  for (const [tenant, delay] of Object.entries(delays)) {
-    const customer = await cluster.newTenant(tenant);
-    await customer.transact((tx) => addJob(tx, db, tenant, "invoice", delay));
+test("a slow tenant leaves room for the jobs of others", async () => {
+  const slow = await cluster.newTenant("slow");
+  await slow.transact((tx) => {
+    for (let i = 0; i < PER_WORKER; i++) addJob(tx, "hangs");
+  });
+  const events = new EventEmitter();
+  const full = once(events, "full");
+  const released = once(events, "released");
+  let hanging = 0;
+  await using _ = working(async (job) => {
+    if (job.tenant !== "slow") return;
+    if (++hanging === PER_TENANT) events.emit("full");
+    await released;
+  });
+  try {
+    await full;
+    await db.transact((tx) => addJob(tx, "works"));
+    await untilCount(db, "job/", 0);
+    assert.equal(hanging, PER_TENANT);
+  } finally {
+    events.emit("released");
   }
-  await db.deleteTenant("b-leaves");
+});
 
-  const called: string[] = [];
-  const stop = new AbortController();
-  async function doJob(tenant: string) {
-    const [reminder] = await stored(`reminder/${tenant}`, shared);
-    const due = Number(reminder?.split("=").at(-1));
-    // Unless it is postponed, a job could kill every worker.
-    called.push(due > Date.now() / 1000 + 30 ? tenant : `${tenant}, still due`);
-    if (tenant === "a-fails") throw new Error("crash");
-    await shared.deleteRange({ prefix: "reminder/e-deleted/" }); // The worker has seen that reminder already.
-    stop.abort();
+test("a job is not written into its tenant's successor", async () => {
+  const acme = await cluster.newTenant("acme");
+  await acme.transact((tx) => addJob(tx, "old"));
+  const events = new EventEmitter();
+  const replaced = once(events, "replaced");
+  {
+    await using _ = working(async () => {
+      await db.deleteTenant("acme");
+      await db.createTenant("acme");
+      events.emit("replaced");
+      throw new Error("crash");
+    });
+    await replaced;
   }
-  await work(db, doJob, stop.signal);
-  assert.deepEqual(called, ["d-works", "a-fails"]);
-  const left = (await stored("reminder/", shared)).map((key) => key.split("/")[1]);
-  assert.deepEqual(left, ["a-fails", "b-leaves", "c-waits"]);
+  assert.deepEqual(await stored("", acme), []);
+});
+
+test("a worker shares the shards with another, and takes them back when that dies", async () => {
+  async function untilHeld(held: boolean) {
+    for await (const holder of db.followLease("shard/0")) if (Boolean(holder) === held) return;
+  }
+  await using _ = working(async () => {});
+  await untilHeld(true);
+  await db.put("worker/0", "", { ttl: HOUR }); // This name sorts first.
+  await untilHeld(false);
+  await cluster.advance(HOUR);
+  await untilHeld(true);
 });
 
 test("report", async () => {

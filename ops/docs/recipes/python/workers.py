@@ -1,0 +1,172 @@
+"""Jobs for many tenants: a job commits in its customer's tenant, and a pool of workers watches all tenants."""
+
+import asyncio
+import heapq
+import logging
+import random
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass, replace
+from uuid import uuid4
+
+from pairdb import AsyncClient, AsyncTransaction, ConditionNotMet, Delete, Entry, IfVersion, Put, Transaction
+
+SHARDS = 8  # The most workers that can share the tenants.
+PER_WORKER = 200  # The most jobs that run at once in one worker.
+PER_TENANT = 10  # The most jobs of one tenant among them.
+log = logging.getLogger(__name__)
+
+
+def add_job(tx: Transaction | AsyncTransaction, body: str, delay: float = 0) -> None:
+    """Add a job to a customer's transaction. If that commits, the job is due `delay` seconds from now."""
+    tx.put(f"job/{uuid4().hex}", {"body": body, "due": time.time() + delay, "attempts": 0})
+
+
+@dataclass(slots=True)
+class Job:
+    tenant: str
+    key: str
+    version: str
+    body: str
+    due: float  # In Unix seconds.
+    attempts: int  # How many attempts have begun.
+
+
+class Worker:
+    """Calls `do(job)` for each job until it succeeds, at most `attempts` times, and for at most `timeout` seconds each.
+
+    The pause after a failure begins at about `backoff` seconds, and doubles.
+    """
+
+    def __init__(
+        self,
+        client: AsyncClient,
+        do: Callable[[Job], Awaitable[object]],
+        *,
+        attempts: int = 10,
+        timeout: float = 60,
+        backoff: float = 5,
+    ) -> None:
+        self.client, self.do = client, do
+        self.attempts, self.timeout, self.backoff = attempts, timeout, backoff
+        self.waiting: dict[int, dict[str, dict[str, Job]]] = {}  # By shard, tenant and key.
+        self.running: dict[asyncio.Task[None], str] = {}  # The tenant of each attempt.
+
+    async def run(self) -> None:
+        """Work until cancelled, and then wait for the running jobs."""
+        sharing = asyncio.create_task(self._share_shards())
+        try:
+            while True:
+                await asyncio.sleep(0.1)  # Jobs that start together share their requests, even across tenants.
+                self._start_due_jobs()
+        finally:
+            sharing.cancel()
+            await asyncio.wait([sharing, *self.running])
+
+    async def _share_shards(self) -> None:
+        """Announce this worker, and follow its share of the shards. A dead worker's announcement expires."""
+        me = f"worker/{uuid4().hex}"
+        following: dict[int, asyncio.Task[None]] = {}
+        try:
+            while True:
+                try:
+                    await self.client.put(me, "", ttl=15)
+                    workers = [key async for key in self.client.keys("worker/")]
+                    mine = range(workers.index(me), SHARDS, len(workers))
+                except Exception as error:
+                    log.warning("the worker keeps its shards: %r", error)
+                else:
+                    following = {shard: task for shard, task in following.items() if not task.done()}
+                    for shard in following.keys() - mine:
+                        following[shard].cancel()
+                    for shard in mine - following.keys():
+                        following[shard] = asyncio.create_task(self._follow(shard))
+                await asyncio.sleep(2)
+        finally:
+            for task in following.values():
+                task.cancel()
+            await asyncio.gather(*following.values(), return_exceptions=True)
+
+    async def _follow(self, shard: int) -> None:
+        """Wait for the lease of a shard, and keep a copy of its tenants' jobs."""
+        tenants = self.waiting[shard] = {}
+        updates = self.client.watch_tenants("job/", shard=shard, shards=SHARDS)
+        try:
+            async with self.client.lease(f"shard/{shard}") as lease, aclosing(updates):
+                async for update in updates:
+                    lease.check()
+                    if update.error:
+                        log.warning("the new jobs of %s wait: %s", update.tenant, update.error)
+                    if update.reset or update.tenant_deleted:
+                        tenants.pop(update.tenant, None)
+                    jobs = tenants.pop(update.tenant, {})
+                    for change in update.changes:
+                        jobs.pop(change.key, None)
+                        if change.entry:
+                            jobs[change.key] = self._parse(update.tenant, change.entry)
+                    if jobs:
+                        tenants[update.tenant] = jobs
+        except Exception as error:
+            log.warning("shard %d will start again: %r", shard, error)
+        finally:
+            del self.waiting[shard]
+
+    def _parse(self, tenant: str, entry: Entry) -> Job:
+        try:
+            value = entry.json()
+            return Job(tenant, entry.key, entry.version, value["body"], float(value["due"]), int(value["attempts"]))
+        except Exception:  # One customer's malformed job must not stop the shard, so it counts as failed.
+            return Job(tenant, entry.key, entry.version, entry.value.decode(errors="replace"), 0, self.attempts)
+
+    def _start_due_jobs(self) -> None:
+        now = time.time()
+        busy = Counter(self.running.values())
+        tenants = [item for shard in self.waiting.values() for item in shard.items()]
+        random.shuffle(tenants)  # In a fixed order, the first tenants could take all the room for ever.
+        for tenant, jobs in tenants:
+            room = min(PER_TENANT - busy[tenant], PER_WORKER - len(self.running))
+            due = (job for job in jobs.values() if job.due <= now)
+            for job in heapq.nsmallest(room, due, key=lambda job: job.due):
+                job.due = now + self.timeout  # The job must not start again before the watch reports its claim.
+                task = asyncio.create_task(self._start(job, jobs))
+                self.running[task] = tenant
+                task.add_done_callback(self.running.pop)
+
+    async def _start(self, job: Job, jobs: dict[str, Job]) -> None:
+        try:
+            await self._attempt(job)
+        except ConditionNotMet:
+            pass  # The job has changed, or its tenant is a successor. The watch will report that.
+        except Exception as error:  # The tenant may be frozen, limited or deleted, so all its jobs pause.
+            log.warning("the jobs of %s wait: %r", job.tenant, error)
+            job.due = 0
+            resume = time.time() + self.backoff
+            for other in jobs.values():
+                other.due = max(other.due, resume)
+
+    async def _attempt(self, job: Job) -> None:
+        """Claim, do and delete a job. Each write requires the job's version, so none needs an idempotency key."""
+        db = self.client.for_tenant(job.tenant)
+        if job.attempts >= self.attempts:
+            failed = Put(job.key.replace("job/", "failed/", 1), {"body": job.body, "due": 0, "attempts": 0})
+            await db.commit(compare=[IfVersion(job.key, job.version)], then=[Delete(job.key), failed])
+            return
+
+        async def postpone(job: Job, seconds: float) -> Job:
+            value = {"body": job.body, "due": time.time() + seconds, "attempts": job.attempts}
+            written = await db.put(job.key, value, if_version=job.version, idempotent=False)
+            return replace(job, version=written.version)
+
+        # The claim counts the attempt first, so a job that kills its worker also runs out of attempts.
+        # The jitter parts such a job from the others that died with it.
+        pause = self.backoff * 2**job.attempts * random.uniform(0.5, 1.5)
+        job = await postpone(replace(job, attempts=job.attempts + 1), self.timeout + pause)
+        try:
+            await asyncio.wait_for(self.do(job), self.timeout)
+        except Exception:
+            log.exception("attempt %d at %s of %s has failed", job.attempts, job.key, job.tenant)
+            await postpone(job, pause if job.attempts < self.attempts else 0)
+        else:
+            await db.delete(job.key, if_version=job.version, idempotent=False)
