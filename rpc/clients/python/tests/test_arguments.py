@@ -40,10 +40,12 @@ def calls(db: Any, connect: Connect) -> dict[str, Callable[..., Any]]:
 
         return db.transact(function if isinstance(db, Client) else awaiting, **given)
 
-    def watch(**given: Any) -> list[str]:
+    def listed(updates: Any) -> list[str]:
         keys = []
-        with closing(db.watch(**given)) as updates:
+        with closing(updates):
             for update in updates:
+                if getattr(update, "tenant", "default") != "default":
+                    continue
                 keys += names(update.changes)
                 if not update.resync:
                     break
@@ -98,7 +100,8 @@ def calls(db: Any, connect: Connect) -> dict[str, Callable[..., Any]]:
         "tx_increment": lambda key="b", **given: transact(lambda tx: tx.increment(key, **given)),
         "tx_put": lambda **given: transact(lambda tx: tx.put("b", "2", **given)),
         "tx_range": lambda **given: names(transact(lambda tx: tx.range(**given))),
-        "watch": watch,
+        "watch": lambda **given: listed(db.watch(**given)),
+        "watch_tenants": lambda **given: listed(db.watch_tenants(**given)),
         "mirror": mirror,
         "lease": lease,
         "lease_holder": lambda **given: db.lease_holder("l", **given),

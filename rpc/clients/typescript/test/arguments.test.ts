@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import test from "node:test";
 import { inspect } from "node:util";
 import { FIELDS } from "../src/arguments.js";
-import { type Comparison, PairDBError, type Step } from "../src/index.js";
+import { type Comparison, PairDBError, type Step, type WatchUpdate } from "../src/index.js";
 import { cluster, collect, testdata } from "./support.js";
 
 type Column = "absent" | "zero" | "empty" | "empty_list";
@@ -26,6 +26,16 @@ async function commit({ compare, then, otherwise, ...options }: any): Promise<st
   const parts = (list: any) => (Array.isArray(list) ? list.map((part) => PARTS[part] ?? part) : list);
   const program = { compare: parts(compare), then: parts(then), otherwise: parts(otherwise) };
   return (await db.commit(program, options)).matched ? ["matched"] : [];
+}
+
+/** Returns the keys with which a watch begins. */
+async function listed(updates: AsyncIterable<WatchUpdate>): Promise<string[]> {
+  const keys: string[] = [];
+  for await (const { changes, resync } of updates) {
+    keys.push(...names(changes));
+    if (!resync) break;
+  }
+  return keys.sort();
 }
 
 /** The calls of the table. Those that read return a list of words. */
@@ -72,14 +82,8 @@ const CALLS: Record<string, (given: any) => Promise<unknown>> = {
   get_tenant_limits: ({ tenantId = "new", ...given }) => db.getTenantLimits(tenantId, given),
   set_tenant_limits: ({ timeout, ...limits }) => db.setTenantLimits("new", limits, { timeout }),
   delete_tenant: ({ tenantId = "new", ...given }) => db.deleteTenant(tenantId, given),
-  async watch({ prefix = "", ...given }) {
-    const keys: string[] = [];
-    for await (const { changes, resync } of db.watch(prefix, given)) {
-      keys.push(...names(changes));
-      if (!resync) break;
-    }
-    return keys.sort();
-  },
+  watch: ({ prefix = "", ...given }) => listed(db.watch(prefix, given)),
+  watch_tenants: (given) => listed(db.watchTenants(given)),
   async mirror({ prefix = "", ...given }) {
     using mirror = await db.mirror(prefix, given);
     return [...mirror.keys()].sort();

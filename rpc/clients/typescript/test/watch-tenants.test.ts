@@ -1,0 +1,308 @@
+import assert from "node:assert/strict";
+import test from "node:test";
+import type { Client, TenantUpdate, WatchTenantsOptions } from "../src/index.js";
+import { MAX_BACKLOG } from "../src/watch-tenants.js";
+import { clocks, cluster, Link, proxied, type Seen, until } from "./support.js";
+
+type Updates = AsyncIterator<TenantUpdate>;
+
+const db = cluster.client;
+const { http } = cluster.addresses;
+/** A value that is too large for an event. */
+const LARGE = "x".repeat((2 << 20) + 1);
+const NO_UPDATE = { changes: [], reset: false, resync: false, resumeToken: undefined, error: undefined };
+
+async function create(tenant: string, values: Record<string, string> = {}): Promise<Client> {
+  await db.createTenant(tenant);
+  await db.forTenant(tenant).putMany(values);
+  return db.forTenant(tenant);
+}
+
+/** Watches the tenants `shop-*` until the test ends. */
+function watch(t: test.TestContext, client: Client, options: WatchTenantsOptions = {}): Updates {
+  const handle = client.forTenant("default");
+  t.after(() => handle.close());
+  return handle.watchTenants({ tenants: "shop-*", ...options });
+}
+
+/** Returns the next updates, up to the one with which they meet a condition. */
+async function take(updates: Updates, enough: (taken: TenantUpdate[]) => unknown): Promise<TenantUpdate[]> {
+  const taken: TenantUpdate[] = [];
+  do {
+    const { value } = await updates.next();
+    taken.push(value);
+  } while (!enough(taken));
+  return taken;
+}
+
+const valuesOf = (taken: TenantUpdate[]) =>
+  Object.fromEntries(taken.flatMap(({ changes }) => changes).map(({ key, entry }) => [key, entry?.text()]));
+const tokensOf = (taken: TenantUpdate[]) =>
+  new Map(taken.filter((update) => update.resumeToken).map((update) => [update.tenant, update.resumeToken!]));
+const resetsOf = (taken: TenantUpdate[]) => taken.filter((update) => update.reset).map((update) => update.tenant);
+
+const listed = (tenants: number) => (taken: TenantUpdate[]) =>
+  tokensOf(taken.filter((update) => !update.resync)).size === tenants;
+const has = (key: string) => (taken: TenantUpdate[]) => key in valuesOf(taken);
+const failed = (taken: TenantUpdate[]) => taken.at(-1)!.error;
+const deleted = (taken: TenantUpdate[]) => taken.at(-1)!.tenantDeleted;
+
+const isWatch = ({ url }: Seen) => url.endsWith("/v1/watch");
+const bodiesOf = (seen: Seen[]) => seen.filter(isWatch).map(({ body }) => JSON.parse(String(body)));
+const refusal = (status: number, reason: string, message = "") =>
+  Response.json({ error_code: reason, reason, message }, { status });
+
+/** Returns a client whose fetches fail on demand, and into whose stream a test can insert text. */
+function tampered() {
+  const network = { failing: false, received: "", insert: (_text: string) => {} };
+  const { client, seen } = proxied(async (pass, request) => {
+    if (!isWatch(request)) return network.failing ? refusal(500, "INTERNAL") : pass();
+    const response = await pass();
+    // The coordinator's events pass whole, so that an insertion cannot split one.
+    let rest = "";
+    const relay = new TransformStream<string, Uint8Array>(
+      {
+        start: (controller) => void (network.insert = (text) => controller.enqueue(Buffer.from(text))),
+        transform(text, controller) {
+          const events = (rest + text).split(/(?<=\n\n)/);
+          rest = events.at(-1)!.endsWith("\n\n") ? "" : events.pop()!;
+          network.received += events.join("");
+          controller.enqueue(Buffer.from(events.join("")));
+        },
+      },
+      undefined,
+      { highWaterMark: Infinity },
+    );
+    return new Response(response.body!.pipeThrough(new TextDecoderStream()).pipeThrough(relay), response);
+  });
+  async function putAndAwaitEvent(shop: Client, key: string, value: string): Promise<void> {
+    const { version } = await shop.put(key, value);
+    await until(() => network.received.includes(version));
+  }
+  return { client, seen, network, putAndAwaitEvent };
+}
+
+test("a tenant's listing begins with a reset, and keeps to the prefix", async (t) => {
+  clocks(t);
+  await create("shop-a", { job: "1", other: "2" });
+  const taken = await take(watch(t, db, { prefix: "job" }), listed(1));
+  const { resumeToken } = taken[0]!;
+  const reset = { ...NO_UPDATE, tenant: "shop-a", reset: true, resync: true, resumeToken, tenantDeleted: false };
+  assert.deepEqual(taken[0], reset);
+  assert.ok(taken.every((update) => update.resumeToken));
+  assert.deepEqual([resetsOf(taken), valuesOf(taken)], [["shop-a"], { job: "1" }]);
+});
+
+test("a new tenant joins a watch", async (t) => {
+  clocks(t);
+  await create("shop-a");
+  const updates = watch(t, db);
+  await take(updates, listed(1));
+  await create("shop-b", { k: "new" });
+  assert.deepEqual(resetsOf(await take(updates, has("k"))), ["shop-b"]);
+});
+
+for (const [form, convert] of Object.entries({ Map: (tokens: any) => new Map(tokens), object: Object.fromEntries })) {
+  test(`tokens in the form ${form} resume only their tenants`, async (t) => {
+    clocks(t);
+    const shop = await create("shop-a", { k: "old" });
+    const kept = tokensOf(await take(watch(t, db), listed(1)));
+    await shop.put("k", "new");
+    await create("shop-b");
+
+    const resumeTokens = convert(kept);
+    const taken = await take(watch(t, db, { resumeTokens }), (all) => listed(2)(all) && valuesOf(all).k === "new");
+    assert.deepEqual([resetsOf(taken), resumeTokens], [["shop-b"], convert(kept)]);
+  });
+}
+
+test("the token of the tenant __proto__ is sent", async (t) => {
+  const { client, seen } = proxied(() => refusal(403, "FORBIDDEN"));
+  const updates = watch(t, client, { resumeTokens: JSON.parse('{"__proto__":"token"}') });
+  await assert.rejects(updates.next(), { reason: "FORBIDDEN" });
+  assert.deepEqual(Object.entries(bodiesOf(seen)[0].resume_tokens), [["__proto__", "token"]]);
+});
+
+test("a watch of tenants continues across a broken connection without a listing", async (t) => {
+  clocks(t);
+  const link = await Link.to(t, http);
+  const shop = await create("shop-a");
+  const updates = watch(t, cluster.connect({ addresses: link.address }));
+  await take(updates, listed(1));
+  link.cut();
+  await shop.put("k", "v");
+  assert.deepEqual(resetsOf(await take(updates, has("k"))), []);
+});
+
+for (const connection of ["open", "broken"]) {
+  test(`a tenant's deletion precedes its successor if the connection is ${connection}`, async (t) => {
+    clocks(t);
+    const link = await Link.to(t, http);
+    await create("shop-a");
+    const updates = watch(t, cluster.connect({ addresses: link.address }));
+    await take(updates, listed(1));
+    if (connection === "broken") link.cut();
+    await db.deleteTenant("shop-a");
+    await create("shop-a", { k: "successor" });
+
+    const before = await take(updates, deleted);
+    assert.deepEqual([valuesOf(before), before.at(-1)], [{}, { ...NO_UPDATE, tenant: "shop-a", tenantDeleted: true }]);
+    assert.deepEqual(resetsOf(await take(updates, has("k"))), ["shop-a"]);
+  });
+}
+
+test("a deleted tenant's token is forgotten", async (t) => {
+  clocks(t);
+  const link = await Link.to(t, http);
+  await create("shop-a");
+  const updates = watch(t, cluster.connect({ addresses: link.address }));
+  await take(updates, listed(1));
+  await db.deleteTenant("shop-a");
+  await take(updates, deleted);
+  link.cut();
+  await create("shop-b");
+  await take(updates, listed(1));
+  assert.deepEqual(link.sent.match(/"resume_tokens":.*?}/g), Array(2).fill('"resume_tokens":{}'));
+});
+
+test("shards divide the tenants", async (t) => {
+  clocks(t);
+  const tenants = ["shop-a", "shop-b", "shop-c", "shop-d", "shop-e", "shop-f"];
+  for (const tenant of tenants) await create(tenant);
+  const { client, seen } = proxied();
+  const taken: TenantUpdate[] = [];
+  async function follow(shard: number): Promise<void> {
+    for await (const update of client.watchTenants({ tenants: "shop-*", shard, shards: 2 })) taken.push(update);
+  }
+
+  const ends = [0, 1].map((shard) => assert.rejects(follow(shard), { reason: "CLOSED" }));
+  await until(() => listed(tenants.length)(taken));
+  client.close();
+  await Promise.all(ends);
+  assert.deepEqual(resetsOf(taken).sort(), tenants);
+  assert.deepEqual(new Set(bodiesOf(seen).map(({ shard, shards }) => `${shard}/${shards}`)), new Set(["0/2", "1/2"]));
+});
+
+test("a tenant's large value is fetched", async (t) => {
+  clocks(t);
+  await create("shop-a", { k: LARGE });
+  assert.ok(valuesOf(await take(watch(t, db), listed(1))).k === LARGE);
+});
+
+test("a fetch never shows the value of a tenant's successor", async (t) => {
+  clocks(t);
+  const { client, putAndAwaitEvent } = tampered();
+  const shop = await create("shop-a");
+  const updates = watch(t, client);
+  await take(updates, listed(1));
+  await putAndAwaitEvent(shop, "k", LARGE);
+  await db.deleteTenant("shop-a");
+  await create("shop-a", { k: "successor" });
+  assert.deepEqual(valuesOf(await take(updates, deleted)), {});
+});
+
+test("a failing fetch delays only its tenant, and is retried at a heartbeat", async (t) => {
+  const advance = clocks(t);
+  const { client, network, putAndAwaitEvent } = tampered();
+  const [failing, healthy] = [await create("shop-a"), await create("shop-b")];
+  const updates = watch(t, client);
+  await take(updates, listed(2));
+  network.failing = true;
+  await failing.put("large", LARGE);
+  const { tenant, error, resumeToken } = (await take(updates, failed)).at(-1)!;
+  assert.deepEqual([tenant, error?.reason, resumeToken], ["shop-a", "INTERNAL", undefined]);
+
+  await putAndAwaitEvent(failing, "later", "1");
+  await healthy.put("other", "2");
+  assert.ok(!tokensOf(await take(updates, has("other"))).has("shop-a"));
+
+  network.failing = false;
+  advance(1000);
+  network.insert("data:\n\n");
+  const keys = Object.keys(valuesOf(await take(updates, has("later"))));
+  assert.deepEqual(
+    keys.filter((key) => key !== "other"),
+    ["large", "later"],
+  );
+});
+
+test("a full backlog causes a new connection, whose token has not passed the failed fetch", async (t) => {
+  clocks(t);
+  const { client, seen, network } = tampered();
+  const shop = await create("shop-a");
+  const updates = watch(t, client);
+  await take(updates, listed(1));
+  network.failing = true;
+  await shop.put("large", LARGE);
+  await take(updates, failed);
+
+  network.failing = false;
+  const filler = JSON.stringify({ tenant_id: "shop-a", update: { resume_token: "x".repeat(MAX_BACKLOG / 4) } });
+  for (let i = 0; i < 4; i++) network.insert(`data: ${filler}\n\n`);
+  assert.deepEqual(resetsOf(await take(updates, has("large"))), []);
+  assert.equal(bodiesOf(seen).length, 2);
+});
+
+test("a tenant's error does not end the watch", async (t) => {
+  clocks(t);
+  const shop = await create("shop-a");
+  const token = tokensOf(await take(watch(t, db), listed(1))).get("shop-a")!;
+
+  // A token of a tenant that the cluster has never had is no deletion.
+  const updates = watch(t, db, { resumeTokens: { "shop-never": token } });
+  const notice = (await take(updates, failed)).at(-1)!;
+  assert.deepEqual(notice, { ...NO_UPDATE, tenant: "shop-never", tenantDeleted: false, error: notice.error });
+  assert.equal(notice.error?.name, "PairDBError");
+  await shop.put("k", "v");
+  await take(updates, has("k"));
+});
+
+test("a bad argument of a watch of tenants is named", async () => {
+  const cases: [options: object, named: RegExp][] = [
+    [{ tenants: "" }, /tenants/],
+    [{ tenants: "a*b*" }, /tenants/],
+    [{ shard: -1 }, /shard/],
+    [{ shard: 2, shards: 2 }, /shard/],
+    [{ shards: 0 }, /shards/],
+    [{ resumeTokens: "token" }, /resumeTokens/],
+    [{ resumeTokens: { default: undefined } }, /resumeTokens/],
+    [{ resumeTokens: { default: "?" } }, /token/],
+    [{ fromNow: true }, /fromNow/],
+  ];
+  for (const [options, message] of cases) {
+    await assert.rejects(db.watchTenants(options).next(), { reason: "INVALID_REQUEST", message });
+  }
+});
+
+test("a signal ends a watch of tenants during a fetch", async (t) => {
+  clocks(t);
+  await create("shop-a", { k: LARGE });
+  const controller = new AbortController();
+  const { client } = proxied((pass, request) => {
+    if (isWatch(request)) return pass();
+    controller.abort();
+    return new Promise(() => {});
+  });
+  await assert.rejects(take(watch(t, client, { signal: controller.signal }), failed), { reason: "CANCELED" });
+});
+
+test("a watch of tenants tries each old coordinator once, and then names the release", async (t) => {
+  clocks(t);
+  const addresses = ["127.0.0.1:3", "127.0.0.1:4", "127.0.0.1:5"];
+  const old = () => fetch(`http://${http}/v1/unknown`, { method: "POST" });
+  const { client, seen } = proxied((pass, request) => (isWatch(request) ? old() : pass()), { addresses });
+  await assert.rejects(watch(t, client).next(), { reason: "UPGRADE_UNFINISHED", message: /needs 0\.6\.0/ });
+  const asked = seen.filter(isWatch).map(({ url }) => new URL(url).host);
+  assert.deepEqual(asked.sort(), addresses);
+});
+
+test("a watch that has begun without any tenant outlasts a rollback", async (t) => {
+  clocks(t);
+  await create("shop-a", { k: "v" });
+  const responses = [
+    new Response("data:\n\n", { headers: { "Content-Type": "text/event-stream" } }),
+    await fetch(`http://${http}/v1/unknown`, { method: "POST" }),
+  ];
+  const { client } = proxied((pass) => responses.shift() ?? pass());
+  assert.deepEqual(valuesOf(await take(watch(t, client), listed(1))), { k: "v" });
+});
