@@ -13,11 +13,10 @@ from pairdb.testing import Cluster
 README = (Path(__file__).parent.parent / "README.md").read_text()
 CLIENTS = (Path(__file__).parents[4] / "ops/docs/clients.md").read_text()
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README + CLIENTS)
+NAMES = ["tour", "transact", "parts", "query", "service", "watch", "asyncio", "codec", "tests", "mixed_reads"]
 
 
-@pytest.mark.parametrize(
-    "code", BLOCKS, ids=["tour", "transact", "parts", "query", "service", "asyncio", "codec", "tests", "mixed_reads"]
-)
+@pytest.mark.parametrize("code", BLOCKS, ids=NAMES)
 def test_readme(code: str, pairdb_cluster: Cluster, pairdb_client: Client, capsys: pytest.CaptureFixture[str]) -> None:
     """Each block prints what the comments of its print calls say."""
     assert len(code.splitlines()) <= 25

@@ -90,10 +90,14 @@ test("the service works, in at most 25 lines", async () => {
   assert.equal(await run(4, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
 });
 
+test("the copy drops a key that the listing lacks", async () => {
+  assert.equal(await run(5), "Map(1) { 'ticket/2' => 'open' }\n");
+});
+
 test("the codec validates and converts", async () => {
-  assert.equal(await run(5), "1815\n");
+  assert.equal(await run(6), "1815\n");
 });
 
 test("the test passes", async () => {
-  assert.match(await run(6), /pass 1/);
+  assert.match(await run(7), /pass 1/);
 });
