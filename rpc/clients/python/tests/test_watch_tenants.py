@@ -1,3 +1,4 @@
+import json
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -262,16 +263,22 @@ def test_heartbeat_retries_a_fetch(watch: Watch, shops: Shops, relay: Relay, mon
 def test_token_does_not_pass_a_failed_fetch(
     watch: Watch, shops: Shops, relay: Relay, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shop = shops.create("a")
+    failing, healthy = shops.create("a"), shops.create("b")
     updates = watch()
-    listings(updates, 1)
-    monkeypatch.setattr("pairdb._watch_tenants._MAX_BACKLOG_BYTES", 0)  # A backlog causes a new connection.
+    taken = listings(updates, 2)
     fail_fetches(relay, shops.id("a"))
-    shop.put("large", LARGE)
-    until(updates, lambda update: update.error)
+    put_and_await_event(relay, failing, "large", LARGE)
+    for key in ["later", "last"]:  # An event's token may lag behind its own changes.
+        put_and_await_event(relay, failing, key, b"1")
+    healthy.put("other", "2")
+    taken += until(updates, has("other"))
+
+    monkeypatch.setattr("pairdb._watch_tenants._MAX_BACKLOG_BYTES", 0)  # The backlog now causes a new connection.
+    until(updates, lambda _: relay.sent.count(b"POST /v1/watch") > 1)
+    resumed = json.loads(relay.take(rb'"resume_tokens":(.*?})')[1])
+    assert resumed[shops.id("a")] == tokens(taken)[shops.id("a")]
     relay.requests = bytes
-    assert values(until(updates, has("large"))) == {"large": LARGE}
-    assert len(relay.take(rb"POST /v1/watch")) == 2
+    assert values(until(updates, has("large")))["large"] == LARGE
 
 
 def test_large_values_arrive_at_the_byte_rate(watch: Watch, shops: Shops, monkeypatch: pytest.MonkeyPatch) -> None:
