@@ -302,10 +302,11 @@ read h (the value does not fit into the response)
 func TestValuesCannotForgeLines(t *testing.T) {
 	g := &keyCommands{out: new(terminal)}
 	g.listRequest.Values = true
+	g.watchRequest.Values = true
 	var out bytes.Buffer
 	for _, e := range []client.Entry{{Key: "a", Value: []byte(`{"b": 1}`)}, {Key: "c\td", Value: []byte("1\ne\t2")}} {
 		err := errors.Join(g.printEntry(&out, &e),
-			g.printChange(&out, &client.Change{Key: e.Key, Value: e.Value}, true, false))
+			g.printChange(&out, "", &client.Change{Key: e.Key, Value: e.Value}, false))
 		if err != nil {
 			t.Fatal(err)
 		}

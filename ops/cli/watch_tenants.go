@@ -66,7 +66,8 @@ func (g *keyCommands) watchTenantsRequest(cmd *cli.Command) (client.WatchTenants
 	if badIndex != nil || badCount != nil || shard >= shards {
 		return req, wrongUsage("-shard is %q, want I/N with 0 <= I < N, such as 0/4", g.shard)
 	}
-	req.Shard, req.Shards = int(shard), int(shards)
+	req.Shard = int(shard)
+	req.Shards = int(shards)
 	return req, nil
 }
 

@@ -87,7 +87,7 @@ func TestWatchWithoutValues(t *testing.T) {
 	var out strings.Builder
 	keys := &keyCommands{out: &terminal{json: true}}
 	for _, change := range []client.Change{{Key: "a"}, {Key: "b", Deleted: true}} {
-		if err := keys.printChange(&out, &change, false, false); err != nil {
+		if err := keys.printChange(&out, "", &change, false); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -161,8 +161,11 @@ func (m *Method) rechecksToken() bool { return m.longRunning || m == acquireLeas
 
 // permittedByRole reports whether a role can permit a request for m, without a grant for the tenant.
 func (m *Method) permittedByRole() bool {
-	onlyGrants := slices.Contains([]access{accessTenant, accessEachTenant, accessAllTenants, accessWholeTenant}, m.access)
-	return !onlyGrants || m.roles != nil
+	switch m.access {
+	case accessTenant, accessEachTenant, accessAllTenants, accessWholeTenant:
+		return m.roles != nil
+	}
+	return true
 }
 
 // returnsDataToRole reports whether a request for m changes nothing, and may show keys to the holder of a role in its

@@ -176,9 +176,7 @@ func (t *tail) trim() {
 	if f.active == 0 {
 		limit = maxRestingTail
 	}
-	if len(t.news) <= limit {
-		return
-	}
+	dropsMost := len(t.news) > 2*limit
 
 	for len(t.news) > limit {
 		oldest := &t.news[0]
@@ -188,7 +186,7 @@ func (t *tail) trim() {
 		t.dropThrough(oldest.At)
 	}
 
-	if f.active == 0 {
+	if dropsMost {
 		// The dropped changes stay in their arrays until an append needs more room, which may never happen.
 		t.news = slices.Clone(t.news)
 		for _, a := range f.audiences.byPrefix {

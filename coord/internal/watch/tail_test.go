@@ -7,7 +7,7 @@ import (
 )
 
 func TestFullTailIsNotCopiedForEachChange(t *testing.T) {
-	full := &tail{feed: new(feed)}
+	full := &tail{feed: &feed{active: 1}}
 	page := &coord.ChangesPage{Changes: make([]coord.KeyChange, 1)}
 	add := func() {
 		page.Changes[0].At++
@@ -33,6 +33,7 @@ func TestWindowOutlastsTheTail(t *testing.T) {
 	f.tails[1] = log
 	w := &watch{req: coord.WatchRequest{Prefix: "own"}, wake: make(chan struct{}, 1)}
 	f.audiences.add(w, f.tails)
+	f.active++
 	log.reset(&coord.ChangesPage{Next: 1})
 	add := func(key string, count int) {
 		for range count {

@@ -36,7 +36,7 @@ func TestRandomFaults(t *testing.T) {
 	}
 	eachRun(t, mostlyTogether, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
 		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants(),
-		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries())
+		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries(), cluster.WatchedTenants())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
@@ -58,7 +58,7 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 func TestRandomFaultsWithPartitions(t *testing.T) {
 	eachRun(t, withPartitions, cluster.Tags(), cluster.Listings(18), cluster.Ranges(), cluster.Registers(2, 9),
 		cluster.Watch(), sometimes(cluster.Backups()), cluster.Inserts(3), cluster.LoneTransactions(),
-		cluster.Queries())
+		cluster.Queries(), cluster.WatchedTenants())
 }
 
 func withPartitions(run *randomRun) {

@@ -21,8 +21,9 @@ var accessRules = map[string]string{
 	"write": "WriteKeyValue DeleteKeyValue IncrementKeyValue BatchWrite Pipeline Transact AcquireLease ReleaseLease " +
 		"store-key-value put-value delete-value increment transact batch-write batch-calls shared-calls " +
 		"acquire-lease renew-lease release-lease transaction PUT:keys/{key...} DELETE:keys/{key...}",
-	"read-all":  "scan dbsize randomkey",
-	"write-all": "flushdb flushall",
+	"read-every-tenant": "WatchTenants watch-tenants",
+	"read-all":          "scan dbsize randomkey",
+	"write-all":         "flushdb flushall",
 	"tenant": "multi exec discard unwatch ping info role time readonly readwrite select echo client command config " +
 		"script evalsha evalsha_ro",
 	"admin monitor backup tenant": "GetTenant GetTenantLimits get-tenant get-tenant-limits GET:limits",
@@ -54,6 +55,7 @@ var tokenKinds = map[string]struct {
 	"write":        {granting("write:in/"), "tenant read write", "tenant"},
 	"read":         {granting("read:in/"), "tenant read", "tenant"},
 	"mixed":        {granting("write:in/", "read:out/"), "tenant read write", "tenant read"},
+	"every tenant": {certs.Token{Grants: []string{"*:read:in/"}}, "tenant read read-every-tenant", "tenant"},
 	"admin":        {certs.Token{Roles: []string{"admin"}}, "admin", "admin"},
 	"monitor":      {certs.Token{Roles: []string{"monitor"}}, "monitor", "monitor"},
 	"backup":       {certs.Token{Roles: []string{"backup"}}, "backup", "backup"},

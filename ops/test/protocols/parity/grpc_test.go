@@ -92,7 +92,7 @@ func (c *grpcClient) requests() (all []request) {
 		case name == "ListCoordinators":
 			r.scope = ofSession
 		case name == "GetTenant", name == "GetTenantLimits", name == "WatchKeys", name == "Explain",
-			name == "ListHotKeys":
+			name == "ListHotKeys", name == "WatchTenants":
 			r.scope = ofTenant
 		case operation == entry.OperationAdmin:
 			r.scope = ofCluster
@@ -150,6 +150,10 @@ func fill(m protoreflect.Message, keys []string, value string) {
 		switch f := fields.Get(i); f.Name() {
 		case "tenant_id":
 			m.Set(f, text(cluster.Tenant))
+		case "tenants":
+			if m.Descriptor().Name() == "WatchTenantsRequest" {
+				m.Set(f, text(cluster.Tenant))
+			}
 		case "key", "name", "prefix":
 			m.Set(f, text(keys[0]))
 		case "value":

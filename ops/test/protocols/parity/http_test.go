@@ -125,6 +125,7 @@ var httpExamples = map[string]struct {
 	"get-lease":              {ofKeys, "", ""},
 	"list-leases":            {ofKeys, "?prefix={key}", ""},
 	"watch-keys":             {ofTenant, "?prefix={key}", ""},
+	"watch-tenants":          {ofTenant, "", `{"tenants":"{tenant}","prefix":"{key}"}`},
 	"get-tenant":             {ofTenant, "", ""},
 	"get-tenant-limits":      {ofTenant, "", ""},
 	"list-hot-keys":          {ofTenant, "?prefix={key}", ""},

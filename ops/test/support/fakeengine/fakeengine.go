@@ -38,6 +38,9 @@ func Parts(e Engine) *entry.Engine {
 		StartWrite: e.StartWrite, Transactions: e, Tenants: e, Keys: e.Keys, Watch: e.Watch,
 		StoredSizes: e.StoredSizes, Now: e.Now,
 		Follow: func(string, ...string) string { return "" },
+		WatchTenants: func(_ context.Context, _ coord.WatchTenantsRequest, send func(coord.TenantUpdate) error) error {
+			return send(coord.TenantUpdate{})
+		},
 		Query: func(ctx context.Context, r coord.QueryRequest) (coord.QueryPage, error) {
 			page, err := e.Keys(ctx, coord.KeysRequest{Tenant: r.Tenant, Prefix: r.Prefix, Limit: r.Limit})
 			return coord.QueryPage{Keys: page.Keys, Count: len(page.Keys)}, err
