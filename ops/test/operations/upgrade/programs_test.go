@@ -42,6 +42,7 @@ const workers = 12
 // finishes the upgrade. No operation fails, and the history is linearizable. At the end,
 // ordered listings have the keys that any mix of builds has stored, and a backup is one moment.
 // A query is either refused or right, and an index can be created only after the finish.
+// A watch over all tenants outlasts the rollback, and misses nothing.
 func TestUpgrade(t *testing.T) {
 	from := *oldProgram
 	to := harness.Program()
@@ -73,6 +74,7 @@ func TestUpgrade(t *testing.T) {
 	listed := &listing{t: t, client: all}
 	listed.add()
 	storeOrders(t, all)
+	copied := &feed{t: t, client: all, written: map[string]bool{}}
 	share := *operations/(4*processes*workers) + 1
 	roll := func(what, program string, after func(replaced int)) {
 		for n, i := range order.Perm(processes) {
@@ -80,6 +82,7 @@ func TestUpgrade(t *testing.T) {
 			start(c, members[i], program)
 			after(n + 1)
 			listed.add()
+			copied.change()
 			l.Await(share, 10*time.Minute)
 		}
 		t.Logf("%s: %d operations so far", what, l.Done.Load())
@@ -106,6 +109,7 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	roll("upgraded", to, rejected)
+	copied.follow()
 	roll("rolled back", from, rejected)
 	roll("upgraded again", to, rejected)
 
@@ -135,6 +139,7 @@ func TestUpgrade(t *testing.T) {
 		}
 		l.Await(1, 10*time.Minute)
 	}
+	copied.check()
 	checkStored(t, all, false)
 	checkStored(t, all, true)
 	checkBackup(t, l, c.Coordinators[1])
