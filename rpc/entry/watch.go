@@ -102,7 +102,7 @@ func (g *Gate) sendWatchUpdate(
 	}
 	account.Hold(heldBytes)
 	defer account.Hold(-heldBytes)
-	g.limiter.Charge(tenant, sizeOf(&u, values))
+	g.limiter.Charge(tenant, sizeOf(&u, values)-omittedBytes(&u, values))
 
 	// Only the conversion of large collections to JSON has to wait for the tenant's share of the CPU.
 	costly := values && heldBytes > coord.ShortValueBytes && slices.ContainsFunc(u.Keys, isCollection)
@@ -147,6 +147,17 @@ func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {
 		bytes += len(u.Keys[i].Key)
 		if values {
 			bytes += len(u.Keys[i].Version.Value)
+		}
+	}
+	return bytes
+}
+
+// omittedBytes returns the size of the strings that are too large for any message, if the client wants values. The
+// client reads them by itself. If the watch had put the tenant into debt for them, that read would be refused.
+func omittedBytes(u *coord.WatchUpdate, values bool) (bytes int) {
+	for i := range u.Keys {
+		if v := &u.Keys[i].Version; values && v.Type == coord.TypeString && len(v.Value) > maxWatchedValue {
+			bytes += len(v.Value)
 		}
 	}
 	return bytes

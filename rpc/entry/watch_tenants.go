@@ -62,14 +62,15 @@ func (c *Checker) watchTenants(ctx context.Context, req *pb.WatchTenantsRequest)
 	}
 
 	if n := len(req.ResumeTokens); n > MaxResumeTokens {
-		return watch, check.Invalid("resume_tokens has %d entries, want at most %d; use shards", n, MaxResumeTokens)
+		return watch, check.Invalid("resume_tokens has %d entries, want at most %d; send only those of one shard",
+			n, MaxResumeTokens)
 	}
 	for tenant, text := range req.ResumeTokens {
-		if text == "" || !watch.Selects(tenant) {
+		if !watch.Selects(tenant) {
 			continue
 		}
 		token, ok := decodeWatchToken(text)
-		if !ok || check.Tenant(tenant) != nil {
+		if !ok || text == "" || check.Tenant(tenant) != nil {
 			return watch, check.Invalid(
 				"invalid resume_tokens[%.64q], want a tenant's id with a token from an earlier update", tenant)
 		}

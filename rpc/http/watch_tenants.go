@@ -69,7 +69,8 @@ func (s *service) watchTenants(_ context.Context, in *watchTenantsInput) (*huma.
 func (in *watchTenantsInput) decode() (*pb.WatchTenantsRequest, error) {
 	// Count the tokens before decoding, because short ones take far more memory once decoded.
 	if bytes.Count(in.RawBody, []byte(",")) > 2*entry.MaxResumeTokens {
-		return nil, check.Invalid("resume_tokens has more than %d entries; use shards", entry.MaxResumeTokens)
+		return nil, check.Invalid("resume_tokens has more than %d entries; send only those of one shard",
+			entry.MaxResumeTokens)
 	}
 	// Only the outer names are compared, because the ids of two tenants may differ in case alone.
 	var body watchTenantsRequest

@@ -30,21 +30,23 @@ type attempt struct {
 // step runs a step of the watch in the tenant's turn, and ends the turn with the watch's batch.
 func (a *attempt) step(ctx context.Context) error {
 	w := a.watch
-	queued := time.Now()
-	if err := a.turn.take(ctx, w.listing); err != nil {
+	if err := a.wake(ctx); err != nil {
 		return err
 	}
-	a.heard = a.heard.Add(time.Since(queued))
 
-	w.feed.setResting(w, false)
 	readsLogs := w.follower.drained()
 	if err := w.step(ctx); err != nil {
 		return err
 	}
 	if w.follower.drained() {
-		a.rest()
-		if !readsLogs {
-			w.signal() // The signals for changes that have arrived during the batch are used up.
+		a.turn.batches++
+		goesOn := w.listsAtOnce() && a.turn.batches < listedPerTurn
+		if !goesOn {
+			a.rest()
+		}
+		// The signals for changes that have arrived during the batch are used up.
+		if goesOn || !readsLogs {
+			w.signal()
 		}
 	}
 
@@ -53,6 +55,26 @@ func (a *attempt) step(ctx context.Context) error {
 	}
 	a.heard = time.Now()
 	return a.send(coord.TenantUpdate{Err: errSilent})
+}
+
+// wake waits for a turn, unless the tenant has one, and ends the watch's rest.
+func (a *attempt) wake(ctx context.Context) error {
+	w := a.watch
+	in := forChanges
+	switch {
+	case w.view != nil && !w.ring.coveredByAvailable(w.peers):
+		in = forStragglers
+	case w.listing:
+		in = forListing
+	}
+
+	queued := time.Now()
+	if err := a.turn.take(ctx, in); err != nil {
+		return err
+	}
+	a.heard = a.heard.Add(time.Since(queued))
+	w.feed.setResting(w, false)
+	return nil
 }
 
 // rest ends the turn, and frees what only a busy watch needs.
@@ -64,6 +86,7 @@ func (a *attempt) rest() {
 	}
 
 	w.feed.setResting(w, true)
+	w.feed.forgetReads()
 	w.follower.sealed.shrink()
 	w.follower.next.shrink()
 	// The sent versions save reads while the slower replicas report them, which is soon over.
@@ -96,10 +119,10 @@ func (a *attempt) forward(ctx context.Context, u coord.WatchUpdate) error {
 	if err := a.sendUpdate(coord.TenantUpdate{WatchUpdate: u}); err != nil {
 		return err
 	}
-	if len(u.Keys) > 0 {
-		a.pause(ctx)
+	if len(u.Keys) == 0 {
+		return nil
 	}
-	return ctx.Err()
+	return a.pause(ctx)
 }
 
 func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
@@ -115,13 +138,15 @@ func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
 	return nil
 }
 
-// pause waits for the tenant's rate, without a turn.
-func (a *attempt) pause(ctx context.Context) {
-	if a.stream.req.Pause == nil {
-		return
+// pause waits for the tenant's rate in the middle of a batch. Any number of tenants may wait so, and therefore they
+// keep neither a turn nor many values.
+func (a *attempt) pause(ctx context.Context) error {
+	wait := a.stream.pauseOf(a.id)
+	if wait == nil {
+		return ctx.Err()
 	}
-	if wait := a.stream.req.Pause(a.id); wait != nil {
-		a.turn.end()
-		wait(ctx)
-	}
+	a.turn.end()
+	a.watch.feed.setResting(a.watch, true)
+	wait(ctx)
+	return a.wake(ctx)
 }

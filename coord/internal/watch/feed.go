@@ -27,6 +27,8 @@ const (
 	// maxReads and maxReadBytes limit the results of key reads that are cached for other watches of the keyspace.
 	maxReads     = 1024
 	maxReadBytes = 4 << 20
+	// maxRestingReadBytes replaces maxReadBytes while all watches of the keyspace rest.
+	maxRestingReadBytes = 128 << 10
 	// readPause is the shortest wait for the other replicas to store a reported version, before the key is read.
 	readPause = 2 * time.Millisecond
 	// maxReading limits how many changed keys the watches of a keyspace read at once.
@@ -77,7 +79,7 @@ func (f *feed) fail(fault error) {
 	f.audiences.wakeAll()
 }
 
-// setResting notes whether a watch is between two batches. While all watches rest, the feed keeps no values and few
+// setResting notes whether a watch is without a turn. While all watches rest, the feed keeps few values and
 // changes, because a coordinator may have such a feed for each of its tenants.
 func (f *feed) setResting(w *watch, resting bool) {
 	f.mu.Lock()
@@ -93,7 +95,7 @@ func (f *feed) setResting(w *watch, resting bool) {
 	w.resting = resting
 
 	if f.active == 0 {
-		f.forgetFinished()
+		f.evict()
 		for _, t := range f.tails {
 			t.trim()
 		}

@@ -29,7 +29,7 @@ func TestStreamsFollowALimitedNumberOfLogs(t *testing.T) {
 	}
 }
 
-func TestRestingFeedKeepsNoValuesAndFewChanges(t *testing.T) {
+func TestRestingFeedKeepsFewValuesAndChanges(t *testing.T) {
 	f := newFeed(New(nil, nil, nil, 0), "shop", "shop")
 	log := &tail{feed: f}
 	f.tails[1] = log
@@ -55,7 +55,7 @@ func TestRestingFeedKeepsNoValuesAndFewChanges(t *testing.T) {
 	receive()
 	read := f.readOf("k")
 	read.begin(coord.Ballot{}, true)
-	read.Version.Value = []byte("value")
+	read.Version.Value = make([]byte, 2*maxRestingReadBytes)
 	read.Found(coord.ReadResult{}, nil)
 
 	f.setResting(watches[0], true)

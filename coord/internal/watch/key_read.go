@@ -203,11 +203,7 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 	f.reading--
 	f.finished = append(f.finished, l)
 	f.bytes += len(l.Version.Value)
-	for len(f.finished) > maxReads || (f.bytes > maxReadBytes && len(f.finished) > 1) {
-		oldest := f.finished[0]
-		f.forget(oldest)
-		delete(f.reads, oldest.key)
-	}
+	f.evict()
 	f.audiences.wake(l.key)
 	f.wakeQueued()
 	if !l.missed(l.least) {
@@ -237,18 +233,28 @@ func (f *feed) forget(l *keyRead) {
 	}
 }
 
-// forgetFinished empties the cache that watches share. The caller holds mu.
-func (f *feed) forgetFinished() {
-	if len(f.reads) == 0 {
-		return
-	}
-	running := map[string]*keyRead{} // A new map frees the room of the old one.
-	for key, l := range f.reads {
-		if l.running {
-			running[key] = l
+// evict removes the oldest results from the cache, until it is within its limits. The caller holds mu.
+func (f *feed) evict() {
+	tooLarge := func() bool {
+		if f.active == 0 {
+			return f.bytes > maxRestingReadBytes
 		}
+		return f.bytes > maxReadBytes && len(f.finished) > 1 // A value above the limit must reach its watches too.
 	}
-	f.reads = running
-	f.finished = nil
-	f.bytes = 0
+	for len(f.finished) > maxReads || tooLarge() {
+		oldest := f.finished[0]
+		f.forget(oldest)
+		delete(f.reads, oldest.key)
+	}
+}
+
+// forgetReads empties the cache, unless a watch is active or a read is running.
+func (f *feed) forgetReads() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.active == 0 && f.reading == 0 && len(f.reads) > 0 {
+		f.reads = map[string]*keyRead{} // A new map frees the room of the old one.
+		f.finished = nil
+		f.bytes = 0
+	}
 }

@@ -88,6 +88,17 @@ func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
 	return r.coveredWithout(slices.Collect(maps.Keys(absent)))
 }
 
+// coveredByAvailable is coveredBy for those of the peers, by diskKey, that are not known to be unavailable.
+func (r *followedRing) coveredByAvailable(peers map[uint64]*cluster.Peer) bool {
+	var absent []uint64
+	for id, p := range peers {
+		if p.Unavailable() != nil {
+			absent = append(absent, id)
+		}
+	}
+	return r.coveredWithout(absent)
+}
+
 // coveredWithout reports whether every committed version is in a change log other than the absent ones. As many logs
 // as a quorum may be absent if their nodes share no keys, such as one node of each group.
 func (r *followedRing) coveredWithout(absent []uint64) bool {

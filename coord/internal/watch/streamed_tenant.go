@@ -21,7 +21,7 @@ const (
 )
 
 var errUnknownToken = fmt.Errorf("%w: this cluster has no record of the tenant that the resume token belongs to; "+
-	"check the address, or drop the token and your copy of the tenant", coord.ErrTenantNotFound)
+	"check the address, or start the watch again without that token", coord.ErrTenantNotFound)
 
 // streamedTenant is one tenant id of a stream. One goroutine sends all messages of the id, so a deletion follows the
 // last key of a tenant, and precedes the first key of its successor.
@@ -80,7 +80,7 @@ func (t *streamedTenant) run(ctx context.Context) {
 		case t.token != nil && keyspace != "" && record.Deletes(keyspace):
 			t.sendDeletion(ctx)
 		case keyspace != "" && !record.Deleted && !record.Tentative():
-			err := t.watch(ctx, keyspace)
+			err := t.watch(ctx, new(record.Tenant()))
 			if ctx.Err() == nil && !catalog.KnownDeleted(keyspace) {
 				t.fail(ctx, err)
 			}
@@ -114,12 +114,11 @@ func (t *streamedTenant) sendDeletion(ctx context.Context) {
 	t.token = nil
 }
 
-// awaitRecord waits until the id's record changes. If that takes long, it tells the consumer.
+// awaitRecord waits until the id's record changes. If that takes long, it tells the consumer again and again.
 func (t *streamedTenant) awaitRecord(ctx context.Context) {
-	patience := time.After(catalogPatience)
-	for {
+	for patience := catalogPatience; ; patience = retryMax {
 		select {
-		case <-patience:
+		case <-time.After(patience):
 			_ = t.send(coord.TenantUpdate{Err: errUnknownToken}) // A broken connection also fails the heartbeat.
 		case <-t.changed:
 			return
@@ -163,23 +162,25 @@ func (t *streamedTenant) send(u coord.TenantUpdate) error {
 	return nil
 }
 
-// watch runs a watch of one keyspace from the last token, until that fails or the keyspace is deleted.
-func (t *streamedTenant) watch(ctx context.Context, keyspace string) error {
+// watch runs a watch of one tenant from the last token, until that fails or the tenant is deleted.
+func (t *streamedTenant) watch(ctx context.Context, tenant *coord.Tenant) error {
 	ctx, cancel := context.WithCancel(guard.Pinned(ctx))
 	defer cancel()
 	t.stream.mu.Lock()
-	t.watched = keyspace
+	t.watched = tenant.Keyspace
 	t.interrupt = cancel
 	t.stream.mu.Unlock()
 
-	a := &attempt{streamedTenant: t}
-	a.pause(ctx) // A tenant in debt must not escape its pause through a new stream.
+	s := t.stream
+	if wait := s.pauseOf(t.id); wait != nil {
+		wait(ctx) // A tenant in debt must not escape its pause through a new stream.
+	}
 	defer t.turn.end()
-	if err := t.turn.take(ctx, true); err != nil {
+	if err := t.turn.take(ctx, t.firstQueue(tenant)); err != nil {
 		return err
 	}
 
-	s := t.stream
+	a := &attempt{streamedTenant: t}
 	req := coord.WatchRequest{Tenant: t.id, Prefix: s.req.Prefix, Token: t.token}
 	if s.req.ListingDelay != nil {
 		req.ListingDelay = func() time.Duration { return s.req.ListingDelay(t.id) }
@@ -188,7 +189,7 @@ func (t *streamedTenant) watch(ctx context.Context, keyspace string) error {
 	if err != nil {
 		return err
 	}
-	if w.keyspace != keyspace {
+	if w.keyspace != tenant.Keyspace {
 		// The consumer must learn of the deletion before it gets a key of the successor.
 		return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, t.id)
 	}
@@ -197,4 +198,17 @@ func (t *streamedTenant) watch(ctx context.Context, keyspace string) error {
 	a.watch = w
 	a.heard = time.Now()
 	return w.run(ctx, a.step)
+}
+
+// firstQueue returns the queue in which a watch waits for its start.
+func (t *streamedTenant) firstQueue(tenant *coord.Tenant) queue {
+	ring, peers := logsOf(t.stream.hub.cluster.View(), tenant, t.stream.req.Prefix)
+	token, _ := parseToken(t.token) // Without a token, there are no logs either.
+	switch {
+	case !ring.coveredByAvailable(peers):
+		return forStragglers
+	case len(token.logs) > 0:
+		return forResuming
+	}
+	return forListing
 }

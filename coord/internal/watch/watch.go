@@ -52,7 +52,7 @@ type watch struct {
 	countedLogs int // countedLogs is the watch's share of Hub.streamedLogs.
 
 	// feed.mu guards the next five fields.
-	resting bool // resting is set between the batches of a watch that takes turns.
+	resting bool // resting is set while a watch that takes turns is idle or paused.
 	// lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
 	lastKey     string
 	lastVersion coord.Head
@@ -378,6 +378,11 @@ func (w *watch) list(ctx context.Context) error {
 	w.after = page.Next
 	w.listed = page.Next == nil
 	return nil
+}
+
+// listsAtOnce reports whether the watch has sent a page of its listing, and may list the next without a delay.
+func (w *watch) listsAtOnce() bool {
+	return w.listing && !w.listed && w.listAt.IsZero() && w.follower.idle()
 }
 
 // scheduleListing sets when the next page is listed. The time is never postponed, or the tenant's other scans could

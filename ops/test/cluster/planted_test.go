@@ -87,6 +87,9 @@ func TestPlantedBugs(t *testing.T) {
 	plant(lostDisksAreRebuiltTogether, mutant.RebuildsWaitForEachOther)
 	plant(unrecordedKeyspaceIsKept, mutant.AbsenceDeletes)
 	plant(watchResyncsAfterGap, mutant.GapsIgnored)
+	plant(deletionsOutlastDisconnection, mutant.SuccessorIsSameTenant)
+	plant(halfListedTenantIsDeleted, mutant.SuccessorIsSameTenant)
+	plant(strangeTokensAreErrors, mutant.UnknownIsDeleted, mutant.TokenOfAnyCluster)
 	plant(unfinishedDeleteIsNotHidden, mutant.SkipsTombstones, mutant.HidesUnsettled, mutant.HidesAnyTombstone,
 		mutant.DeleteKeepsGap, mutant.GapIsAVote)
 	plant(rivalDeletesAreSettled, mutant.SkipsIfAllRespond)

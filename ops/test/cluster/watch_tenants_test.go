@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -242,9 +243,9 @@ func TestWatch_UnreachableTenantsHoldUpNoOther(t *testing.T) {
 		running.AwaitEqual(allShops())
 
 		c.Node("n1").SetReach(cluster.Silent)
+		time.Sleep(6 * time.Second) // The coordinator notices the silence.
 		starting := c.NewCopies()
 		defer copyShops(c, starting)()
-		time.Sleep(3 * time.Second)
 		for i := range 4 {
 			expectPrompt(c, starting, healthy, fmt.Sprint("a", i))
 			expectPrompt(c, running, healthy, fmt.Sprint("b", i))
@@ -386,5 +387,36 @@ func TestWatch_IdleTenantsCostNoMessagesAndNoLookups(t *testing.T) {
 		if most := shops * int64(c.Topology().Version-before); misses.Load() > most {
 			c.Errorf("tenants were loaded %d times, want at most %d", misses.Load(), most)
 		}
+	}}.run(t)
+}
+
+// A broken connection voids the unfinished listings, so the first tenants must finish before the last begin.
+func TestWatch_FewListingsAreUnfinishedAtOnce(t *testing.T) {
+	tier.Long(t)
+	scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1, Coordinators: 1}, func(c *cluster.Cluster) {
+		for i := range 17 {
+			openShop(c, fmt.Sprint("shop-", i), 1, 1001)
+		}
+		var mu sync.Mutex
+		var begun, complete, most int
+		listed := map[string]int{}
+		defer watchTenants(c, allShops(), func(u coord.TenantUpdate) error {
+			mu.Lock()
+			defer mu.Unlock()
+			listed[u.Tenant] += len(u.Keys)
+			if u.Reset {
+				begun++
+			} else if len(u.Keys) > 0 && listed[u.Tenant] == 1001 {
+				complete++
+			}
+			most = max(most, begun-complete)
+			return nil
+		})()
+		time.Sleep(10 * time.Second)
+
+		mu.Lock()
+		defer mu.Unlock()
+		expect(c, "complete listings", complete, 17)
+		expect(c, "unfinished listings", most, 16)
 	}}.run(t)
 }

@@ -31,6 +31,7 @@ func TestWatchOfTenantsExplainsItsRefusals(t *testing.T) {
 			`{"tenants":"*","prefix":"job/","resume_tokens":{"a":"%"}}`:     `resume_tokens["a"]`,
 			`{"tenants":"*","prefix":"job/","resume_tokens":{"a":"AAAA"}}`:  `resume token of tenant "a"`,
 			`{"tenants":"*","prefix":"job/","resume_tokens":{"a:b":"AAA"}}`: `resume_tokens["a:b"]`,
+			`{"tenants":"*","prefix":"job/","resume_tokens":{"a":null}}`:    `resume_tokens["a"]`,
 			`{"tenants":"*","prefix":"job/","from_now":true}`:               `unknown field "from_now"`,
 			`{"tenants":"a","tenants":"*","prefix":"job/"}`:                 `ambiguous`,
 		} {
@@ -134,5 +135,21 @@ func TestWatchOfTenantsPausesOnlyTheTenantInDebt(t *testing.T) {
 
 		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(coord.NoLimit))})
 		expectChangeOf(cluster.Tenant)
+	})
+}
+
+func TestAWatchDoesNotChargeTheValuesThatItOmits(t *testing.T) {
+	t.Parallel()
+	withScale(t, 1<<20, func(s *scale) {
+		s.store(coord.TypeString, make([]byte, 3<<20), "k")
+		before := s.gate.Limiter().Charged()
+		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(t.Context(), &pb.WatchKeysRequest{
+			TenantId: cluster.Tenant, IncludeValues: true,
+		})
+		must.Succeed(t, err)
+		update := must.Value(stream.Recv())(t)
+		if charged := s.gate.Limiter().Charged() - before; !update.Changes[0].ValueOmitted || charged > 100 {
+			t.Errorf("%d bytes are charged for %v", charged, update)
+		}
 	})
 }

@@ -158,6 +158,9 @@ const (
 	ReadCoversLaterReports Bug = "a watch reuses a read that began before the change was reported"
 	NewestIsCommitted      Bug = "the newest version that a scan finds counts as committed"
 	TokenPassesLock        Bug = "a resume token passes a key that is still locked"
+	SuccessorIsSameTenant  Bug = "a watch over many tenants takes a successor for the tenant of its token"
+	UnknownIsDeleted       Bug = "a watch over many tenants reports a tenant that it does not know as deleted"
+	TokenOfAnyCluster      Bug = "a watch over many tenants accepts the token of another cluster"
 )
 
 // A node's cache and hash tree.
