@@ -58,8 +58,8 @@ func startDrivers(t *testing.T) []*driver {
 // The linters, the type check and the tests of the Python package pass.
 func TestPythonPackage(t *testing.T) {
 	t.Parallel()
-	tools := filepath.Dir(drivers.Python(t, "PAIRDB_TEST_PYTHON",
-		"aiohttp", "anyio", "gevent", "mypy", "opentelemetry.sdk", "pydantic", "pytest", "ruff", "sentry_sdk"))
+	tools := filepath.Dir(drivers.Python(t, "PAIRDB_TEST_PYTHON", "aiohttp", "anyio", "flask", "gevent", "gunicorn",
+		"mypy", "opentelemetry.sdk", "pydantic", "pytest", "ruff", "sentry_sdk"))
 	check(t, drivers.PackagePath(t, "python"), "PATH="+tools+string(os.PathListSeparator)+os.Getenv("PATH"))
 }
 

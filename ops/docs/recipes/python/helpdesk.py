@@ -1,0 +1,158 @@
+"""A help desk in Flask: each customer has a tenant with tickets, and a background job marks the overdue ones."""
+
+import asyncio
+import hmac
+from contextlib import suppress
+from datetime import datetime, timezone
+from typing import Any
+from uuid import uuid4
+
+import pairdb
+from flask import Flask, abort, request, session
+from pairdb import make_key
+from werkzeug.security import check_password_hash, generate_password_hash
+
+from workers import Job, Worker, add_job
+
+Json = dict[str, Any]
+STATUSES = ["open", "waiting", "closed"]
+
+app = Flask(__name__)
+app.config.update(OVERDUE_SECONDS=4 * 3600, PAGE_SIZE=20, SESSION_COOKIE_SAMESITE="Strict")
+app.config.from_prefixed_env()
+client = pairdb.Client()  # All threads share the client, and it survives gunicorn's fork.
+
+
+@app.cli.command()
+def migrate() -> None:
+    """Declare the indexes, for present and future customers. Run this in every deploy."""
+    client.create_index("ticket/", ["status", "created"], tenants="*")
+    client.create_index("ticket/", ["assignee", "status", "created"], tenants="*")
+
+
+@app.post("/sign-up")
+def sign_up() -> tuple[Json, int]:
+    account = {"tenant": uuid4().hex, "password": generate_password_hash(request.form["password"])}
+    with suppress(pairdb.ConditionNotMet):
+        client.put(account_key(), account, if_absent=True)  # Only one account gets the address.
+
+    # If a sign-up has failed halfway, its repetition finds the account, and creates the missing tenant.
+    tenant = authenticate() or abort(409, "The address is taken.")
+    with suppress(pairdb.TenantExists):
+        client.create_tenant(tenant, partition_by="tenant")
+    session["tenant"] = tenant
+    return {"tenant": tenant}, 201
+
+
+@app.post("/sign-in")
+def sign_in() -> Json:
+    session["tenant"] = authenticate() or abort(401)
+    return {"tenant": session["tenant"]}
+
+
+def authenticate() -> str | None:
+    """Return the tenant of the form's address, if the password is right."""
+    entry = client.get(account_key())
+    if entry and check_password_hash(entry.json()["password"], request.form["password"]):
+        return str(entry.json()["tenant"])
+    return None
+
+
+def account_key() -> str:
+    """Name an account by a hash of the form's address, because the names of keys appear in logs."""
+    address = request.form["email"].strip().lower()
+    return make_key("account", hmac.new(app.config["ADDRESS_KEY"].encode(), address.encode(), "sha256").hexdigest())
+
+
+def customer() -> pairdb.Client:
+    """Return a client for the tenant of the signed-in customer. That sends no request."""
+    return client.for_tenant(session.get("tenant") or abort(401))
+
+
+@app.post("/tickets")
+def open_ticket() -> tuple[Json, int]:
+    db = customer()
+    number = db.increment("last-ticket")
+    key = make_key("ticket", number)
+    ticket = {
+        "number": number,
+        "subject": request.form["subject"],
+        "created": datetime.now(timezone.utc).isoformat(),
+        "status": "open",
+        "assignee": None,
+        "overdue": False,
+    }
+
+    def save(tx: pairdb.Transaction) -> None:
+        tx.put(key, ticket)
+        add_job(tx, key, delay=app.config["OVERDUE_SECONDS"])
+
+    db.transact(save)
+    return ticket, 201
+
+
+@app.patch("/tickets/<int:number>")
+def change_ticket(number: int) -> Json:
+    changes = {field: request.form[field] or None for field in ["status", "assignee"] if field in request.form}
+    if "status" in changes and changes["status"] not in STATUSES:
+        abort(400, "The status is unknown.")
+
+    def change(old: pairdb.Entry | None) -> Json:
+        if old is None:
+            abort(404)
+        return {**old.json(), **changes}
+
+    return customer().update(make_key("ticket", number), change)
+
+
+@app.get("/tickets")
+def list_tickets() -> Json:
+    where: Json = {"status": request.args.get("status") or {"in": STATUSES}}
+    if "assignee" in request.args:
+        where["assignee"] = request.args["assignee"] or None
+    page, cursor = customer().query_page(
+        "ticket/",
+        where,
+        order_by="created",
+        reverse=True,
+        limit=app.config["PAGE_SIZE"],
+        cursor=request.args.get("cursor"),
+    )
+    return {"tickets": [entry.json() for entry in page], "cursor": cursor}
+
+
+@app.get("/dashboard")
+def dashboard() -> Json:
+    db = customer()
+    return {
+        "open": db.count("ticket/", {"status": "open"}),
+        "waiting": db.count("ticket/", {"status": "waiting"}),
+        "unassigned": db.count("ticket/", {"status": "open", "assignee": None}),
+        "overdue": db.count("ticket/", {"status": "open", "overdue": True}),
+    }
+
+
+@app.errorhandler(pairdb.PairDBError)
+def failed(error: pairdb.PairDBError) -> tuple[Json, int]:
+    """Report a call that has failed in spite of the client's retries."""
+    app.logger.warning("%s has failed: %r", request.path, error)
+    statuses = {pairdb.InvalidRequest: 400, pairdb.TenantNotFound: 401, pairdb.RateLimited: 429}
+    return {"error": error.reason}, statuses.get(type(error), 503)
+
+
+async def mark_overdue(jobs_client: pairdb.AsyncClient, job: Job) -> None:
+    """Mark a ticket that is still open. A job can run twice, which does no harm here."""
+
+    async def mark(tx: pairdb.AsyncTransaction) -> None:
+        entry = await tx.get(job.body)
+        if entry and entry.json()["status"] == "open":
+            tx.put(entry.key, entry.json() | {"overdue": True})
+
+    await jobs_client.for_tenant(job.tenant).transact(mark)
+
+
+@app.cli.command()
+def work() -> None:
+    """Run the jobs of all customers."""
+    jobs_client = pairdb.AsyncClient()
+    asyncio.run(Worker(jobs_client, lambda job: mark_overdue(jobs_client, job)).run())
