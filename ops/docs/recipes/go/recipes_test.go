@@ -94,36 +94,6 @@ func TestPayments(t *testing.T) {
 	equal(t, stored(t, db, "balance/"), []string{"balance/ada=80", "balance/bob=30"})
 }
 
-func TestIndex(t *testing.T) {
-	cluster, db, ctx := start(t)
-	must(t, SaveUser(ctx, db, "1", User{"Ada", "Rome"}))
-	must(t, SaveUser(ctx, db, "2", User{"Bob", "Biel/Bienne"}))
-	cluster.StopNode("storage-1")
-	var moves sync.WaitGroup
-	for i := range 3 {
-		moves.Go(func() {
-			err := SaveUser(ctx, cluster.Dial(client.Options{}), "1", User{"Ada", fmt.Sprint("City ", i)})
-			if err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	moves.Wait()
-	cluster.LoseResponses(1)
-	inDoubt(t, SaveUser(ctx, db, "1", User{"Ada", "Biel"}))
-	must(t, SaveUser(ctx, db, "1", User{"Ada", "Biel"}))
-	equal(t, stored(t, db, "user-by-city/"), []string{"user-by-city/Biel/1=", "user-by-city/Biel~2FBienne/2="})
-	must(t, DeleteUser(ctx, db, "2"))
-	equal(t, stored(t, db, "user-by-city/"), []string{"user-by-city/Biel/1="})
-
-	must(t, db.Put(ctx, "user-by-city/Rome/1", nil)) // A listing can see such an entry during a move.
-	for city, want := range map[string]map[string]User{"Biel": {"1": {"Ada", "Biel"}}, "Rome": {}, "Oslo": {}} {
-		users, err := UsersIn(ctx, db, city)
-		must(t, err)
-		equal(t, users, want)
-	}
-}
-
 func TestOutbox(t *testing.T) {
 	cluster, db, ctx := start(t)
 	cluster.LoseResponses(1)

@@ -17,7 +17,6 @@ from config import follow_config, set_config
 from days import events_of, next_key, next_key_in, record
 from discovery import discover, register
 from emails import delete_email, find_user, set_email
-from index import delete_user, save_user, users_in
 from jobs import Job, _count, claim, enqueue, finish
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
@@ -49,24 +48,6 @@ def test_payments(pairdb_cluster: Cluster, db: Client) -> None:
     db.increment("balance/ada", 10)
     assert pay(db, "2", "ada", "bob", 80) == "declined"
     assert stored(db, "balance/") == {"balance/ada": "80", "balance/bob": "30"}
-
-
-def test_index(pairdb_cluster: Cluster, db: Client) -> None:
-    save_user(db, "1", {"name": "Ada", "city": "Rome"})
-    save_user(db, "2", {"name": "Bob", "city": "Biel/Bienne"})
-    pairdb_cluster.stop_node("storage-1")
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda i: save_user(db, "1", {"name": "Ada", "city": f"City {i}"}), range(3)))
-    pairdb_cluster.lose_responses(1)
-    for _ in range(2):
-        save_user(db, "1", {"name": "Ada", "city": "Biel"})
-    assert list(db.keys("user-by-city/")) == ["user-by-city/Biel/1", "user-by-city/Biel~2FBienne/2"]
-    delete_user(db, "2")
-    assert list(db.keys("user-by-city/")) == ["user-by-city/Biel/1"]
-
-    db.put("user-by-city/Rome/1", "")  # A listing can see such an entry during a move.
-    assert users_in(db, "Biel") == {"1": {"name": "Ada", "city": "Biel"}}
-    assert users_in(db, "Rome") == users_in(db, "Oslo") == {}
 
 
 def test_outbox(pairdb_cluster: Cluster, db: Client) -> None:

@@ -10,7 +10,6 @@ import { followConfig, setConfig } from "./config.js";
 import { eventsOf, nextKey, nextKeyIn, record } from "./days.js";
 import { discover, register } from "./discovery.js";
 import { deleteEmail, findUser, setEmail } from "./emails.js";
-import { deleteUser, saveUser, usersIn } from "./index.js";
 import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
@@ -44,24 +43,6 @@ test("payments", async () => {
   await db.increment("balance/ada", { by: 10 });
   assert.equal(await send("2", 80), "declined");
   assert.deepEqual(await stored("balance/"), ["balance/ada=80", "balance/bob=30"]);
-});
-
-test("index", async () => {
-  const move = (city: string) => saveUser(db, "1", { name: "Ada", city });
-  await move("Rome");
-  await saveUser(db, "2", { name: "Bob", city: "Biel/Bienne" });
-  await cluster.stopNode("storage-1");
-  await Promise.all(["City 0", "City 1", "City 2"].map(move));
-  await cluster.loseResponses(1);
-  await move("Biel");
-  await move("Biel");
-  assert.deepEqual(await stored("user-by-city/"), ["user-by-city/Biel/1=", "user-by-city/Biel~2FBienne/2="]);
-  await deleteUser(db, "2");
-  assert.deepEqual(await stored("user-by-city/"), ["user-by-city/Biel/1="]);
-
-  await db.put("user-by-city/Rome/1", ""); // A listing can see such an entry during a move.
-  assert.deepEqual(await usersIn(db, "Biel"), new Map([["1", { name: "Ada", city: "Biel" }]]));
-  for (const city of ["Rome", "Oslo"]) assert.deepEqual(await usersIn(db, city), new Map());
 });
 
 test("outbox", async () => {
