@@ -133,6 +133,7 @@ func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
 	a.begun = true
 	a.resync = u.Resync
 	if !u.Resync {
+		a.relists = false
 		a.retry.Reset()
 	}
 	return nil

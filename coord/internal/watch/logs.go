@@ -88,11 +88,11 @@ func (r *followedRing) coveredBy(peers []*cluster.Peer) bool {
 	return r.coveredWithout(slices.Collect(maps.Keys(absent)))
 }
 
-// coveredByAvailable is coveredBy for those of the peers, by diskKey, that are not known to be unavailable.
+// coveredByAvailable is coveredBy for those of the peers, by diskKey, that are neither down nor silent.
 func (r *followedRing) coveredByAvailable(peers map[uint64]*cluster.Peer) bool {
 	var absent []uint64
 	for id, p := range peers {
-		if p.Unavailable() != nil {
+		if p.Unavailable() != nil || !wasHeard(p) {
 			absent = append(absent, id)
 		}
 	}

@@ -38,7 +38,9 @@ type streamedTenant struct {
 
 	token  []byte // token is the last one that the consumer has got, or nil.
 	heldUp bool   // heldUp is set if the last message was an error.
-	retry  backoff.Backoff
+	// relists is set if a listing was void, until another has ended.
+	relists bool
+	retry   backoff.Backoff
 }
 
 func newStreamedTenant(s *stream, id string, token []byte) *streamedTenant {
@@ -147,6 +149,12 @@ func (t *streamedTenant) fail(ctx context.Context, err error) {
 		t.stream.end(err) // The consumer continues at another coordinator.
 		return
 	}
+	// A node that was merely slow at the start voids a listing too. The next reset says all that the consumer needs.
+	if errors.Is(err, errListingVoid) && !t.relists {
+		t.relists = true
+		return
+	}
+
 	t.turn.forfeit()
 	_ = t.send(coord.TenantUpdate{Err: err}) // A broken connection also fails the heartbeat.
 	backoff.Wait(ctx, t.retry.Next(), t.changed)

@@ -33,6 +33,9 @@ const (
 	updateBytes = 1 << 20
 )
 
+var errListingVoid = fmt.Errorf("%w: watch: changes were forgotten before all keys were sent: begin again",
+	coord.ErrReplicaUnavailable)
+
 // watch is one client's watch. One goroutine does all the work of a watch, so a slow client delays no other
 // client. Changes that the client has not received yet wait in the logs of the storage nodes.
 type watch struct {
@@ -134,8 +137,7 @@ func (w *watch) restart(fromNow bool) {
 func (w *watch) resync() error {
 	w.hub.resyncs.Add(1)
 	if w.listing || w.inResync {
-		return fmt.Errorf("%w: watch: changes were forgotten before all keys were sent: begin again",
-			coord.ErrReplicaUnavailable)
+		return errListingVoid
 	}
 	w.restart(false)
 	return nil
@@ -490,12 +492,15 @@ func (w *watch) current() bool {
 func hearsHalf(members []*cluster.Peer) bool {
 	heard := 0
 	for _, p := range members {
-		if time.Since(p.Replica.Heartbeat().At) < coord.WatchLag {
+		if wasHeard(p) {
 			heard++
 		}
 	}
 	return 2*heard >= len(members)
 }
+
+// wasHeard reports whether a node has responded within coord.WatchLag.
+func wasHeard(p *cluster.Peer) bool { return time.Since(p.Replica.Heartbeat().At) < coord.WatchLag }
 
 // take passes the read of a pending key to the follower, if the read has ended. It reports whether the client must get
 // the result.

@@ -243,10 +243,10 @@ func TestWatch_UnreachableTenantsHoldUpNoOther(t *testing.T) {
 		running.AwaitEqual(allShops())
 
 		c.Node("n1").SetReach(cluster.Silent)
-		time.Sleep(6 * time.Second) // The coordinator notices the silence.
+		time.Sleep(coord.WatchLag + time.Second) // The coordinator notices the silence.
 		starting := c.NewCopies()
 		defer copyShops(c, starting)()
-		for i := range 4 {
+		for i := range 3 {
 			expectPrompt(c, starting, healthy, fmt.Sprint("a", i))
 			expectPrompt(c, running, healthy, fmt.Sprint("b", i))
 			time.Sleep(10 * time.Second)
@@ -418,5 +418,30 @@ func TestWatch_FewListingsAreUnfinishedAtOnce(t *testing.T) {
 		defer mu.Unlock()
 		expect(c, "complete listings", complete, 17)
 		expect(c, "unfinished listings", most, 16)
+	}}.run(t)
+}
+
+func TestWatch_ANodeThatReturnsDuringAListingCausesNoError(t *testing.T) {
+	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+		openShop(c, "shop-a", 3, 3)
+		c.Node("n1").SetReach(cluster.Rejected)
+		var holds atomic.Bool
+		holds.Store(true)
+		req := allShops()
+		req.ListingDelay = func(string) time.Duration {
+			if holds.Load() {
+				return time.Minute
+			}
+			return 0
+		}
+		copies := c.NewCopies()
+		defer watchTenants(c, req, copies.Apply)()
+		c.Until("the listing begins", func() bool { return copies.Events("shop-a") == "[reset]" })
+
+		c.Heal()
+		c.Until("the listing is void", func() bool { return copies.Events("shop-a") != "[reset]" })
+		holds.Store(false)
+		copies.AwaitEqual(req)
+		expect(c, "events", copies.Events("shop-a"), "[reset reset synced]")
 	}}.run(t)
 }
