@@ -32,7 +32,7 @@ type credentialCommands struct {
 
 func (g *credentialCommands) initCommand() *cli.Command {
 	return &cli.Command{
-		Name: "init", ArgsUsage: "HOST...", Usage: "Write the files of a new cluster, or of further hosts",
+		Name: "init", ArgsUsage: "HOST...", Usage: "Write the files of a new cluster, or of new hosts",
 		Description: `Writes an authority, an administrator's token, a folder for each HOST (a name or
 an address) and pairdb.env into the current directory, and prints the next
 commands. It contacts nothing, and overwrites nothing.
@@ -45,10 +45,17 @@ For a trial on this machine, name the hosts 127.0.0.2 127.0.0.3 127.0.0.4.
 To grow the cluster, run this in the same directory. It writes the new folders,
 and adds the hosts to the other folders and to pairdb.env. Your edits stay.
 
-  coordinator init -add d.example.net e.example.net`,
+  coordinator init -add d.example.net e.example.net
+
+To replace a machine by one at another address, stop the old one for good, and
+name both. The new host gets the old one's settings and storage node. The old
+folder moves from hosts to replaced.
+
+  coordinator init -replace c.example.net d.example.net`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "postgres", Usage: "`URL` of Postgres; the password comes from $DATABASE_PASSWORD"},
 			&cli.BoolFlag{Name: "add", Usage: "add the hosts to the cluster whose files are in this directory"},
+			&cli.BoolFlag{Name: "replace", Usage: "with the hosts OLD NEW: give the place of OLD to NEW"},
 		},
 		Action: g.writeCluster,
 	}
@@ -59,8 +66,15 @@ func (g *credentialCommands) writeCluster(_ context.Context, cmd *cli.Command) e
 	if err != nil {
 		return err
 	}
-	if cmd.Bool("add") {
-		return g.addHosts(dir, cmd)
+	switch {
+	case cmd.Bool("add") && cmd.Bool("replace"):
+		return wrongUsage("use either -add or -replace")
+	case (cmd.Bool("add") || cmd.Bool("replace")) && cmd.IsSet("postgres"):
+		return wrongUsage("-add and -replace take no -postgres, because new hosts get the settings of old ones")
+	case cmd.Bool("add"):
+		return g.addHosts(dir, args(cmd))
+	case cmd.Bool("replace"):
+		return g.replaceHost(dir, args(cmd))
 	}
 
 	cluster := scaffold.Cluster{
@@ -82,21 +96,36 @@ func (g *credentialCommands) writeCluster(_ context.Context, cmd *cli.Command) e
 	return err
 }
 
-func (g *credentialCommands) addHosts(dir string, cmd *cli.Command) error {
-	if cmd.IsSet("postgres") {
-		return wrongUsage("-add takes no -postgres, because new hosts get the settings of the others")
-	}
-	if err := scaffold.CheckHosts(args(cmd)); err != nil {
+func (g *credentialCommands) addHosts(dir string, hosts []string) error {
+	if err := scaffold.CheckHosts(hosts); err != nil {
 		return wrongUsage("%v", err)
 	}
-	added, err := scaffold.Add(dir, args(cmd))
+	added, err := scaffold.Add(dir, hosts)
 	if err != nil {
 		return err
 	}
-	for _, warning := range added.Warnings() {
+	return g.report(added.Warnings(), added.NextSteps())
+}
+
+func (g *credentialCommands) replaceHost(dir string, hosts []string) error {
+	if len(hosts) != 2 {
+		return wrongUsage("-replace takes the two hosts OLD NEW, got %d", len(hosts))
+	}
+	if err := scaffold.CheckReplacement(hosts[0], hosts[1]); err != nil {
+		return wrongUsage("%v", err)
+	}
+	replaced, err := scaffold.Replace(dir, hosts[0], hosts[1])
+	if err != nil {
+		return err
+	}
+	return g.report(replaced.Warnings(), replaced.NextSteps())
+}
+
+func (g *credentialCommands) report(warnings []string, nextSteps string) error {
+	for _, warning := range warnings {
 		fmt.Fprintln(g.out.stderr, "warning:", warning)
 	}
-	_, err = fmt.Fprint(g.out.stdout, added.NextSteps())
+	_, err := fmt.Fprint(g.out.stdout, nextSteps)
 	return err
 }
 

@@ -2,33 +2,25 @@ package scaffold
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/gofrs/flock"
 
 	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 // Addition is the result of Add.
 type Addition struct {
-	dir     string
-	folders []*folder // folders are those that were complete before.
-	model   *folder   // model is the folder from which new hosts get their settings.
-	hosts   []addedHost
+	*directory
+	model *folder // model is the folder from which new hosts get their settings.
+	hosts []addedHost
 	// lastNode is the highest number that the id of a storage node has ever had.
 	lastNode int
 	// needsZones is set if the model's zone says nothing about that of a new host.
 	needsZones bool
-	updated    []string // updated are the files that have changed, relative to dir.
-	warnings   []string
 }
 
 // addedHost is a host that was passed to Add.
@@ -41,14 +33,17 @@ type addedHost struct {
 // Add extends the directory that Cluster.Write has filled by hosts that have passed CheckHosts.
 // A repeated call completes what an interrupted one has left, and changes nothing else.
 func Add(dir string, hosts []string) (*Addition, error) {
-	// Concurrent calls would give one id to two hosts. A file system without locks must not prevent the work.
-	lock := flock.New(filepath.Join(dir, hostsDir), flock.SetFlag(os.O_RDONLY))
-	defer lock.Close()
-	if locked, err := lock.TryLock(); err == nil && !locked {
-		return nil, errors.New("another init -add is running in this directory; try again when it has ended")
+	d, err := openDirectory(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer d.lock.Close()
+	if len(d.folders) == 0 {
+		return nil, fmt.Errorf("%s has no hosts/HOST/%s; run init -add in the directory in which init has run",
+			dir, configurationFile)
 	}
 
-	a := &Addition{dir: dir}
+	a := &Addition{directory: d}
 	if err := a.read(); err != nil {
 		return nil, err
 	}
@@ -60,27 +55,14 @@ func Add(dir string, hosts []string) (*Addition, error) {
 	}
 
 	// The blocks come before the new folders, because a repeated call finds the ids of the nodes there.
-	for _, step := range []func() error{a.certify, a.addBlocks, a.writeFolders, a.addAddresses} {
-		if err := step(); err != nil {
-			return nil, fmt.Errorf("%w; correct that, and repeat the command", err)
-		}
+	if err := runSteps(a.certifyHosts, a.addBlocks, a.writeFolders, a.addAddresses); err != nil {
+		return nil, err
 	}
 	return a, nil
 }
 
-// read examines the directory, and changes nothing.
-func (a *Addition) read() (err error) {
-	if a.folders, err = readFolders(filepath.Join(a.dir, hostsDir)); err != nil {
-		return err
-	}
-	if len(a.folders) == 0 {
-		return fmt.Errorf("%s has no hosts/HOST/%s; run init -add in the directory in which init has run",
-			a.dir, configurationFile)
-	}
-	if _, err := os.Stat(filepath.Join(a.dir, authorityDir, "ca-key.pem")); err != nil {
-		return fmt.Errorf("new hosts need certificates, so put the directory %s back: %w", authorityDir, err)
-	}
-
+// read finds the model and the ids that are used up, and changes nothing.
+func (a *Addition) read() error {
 	recorded, err := readOptional(filepath.Join(a.dir, authorityDir, lastNodeFile))
 	if err != nil {
 		return err
@@ -144,15 +126,6 @@ func (a *Addition) ownerOf(n nodeBlock) addedHost {
 	return addedHost{name: n.host, node: n}
 }
 
-func (a *Addition) folderOf(host string) *folder {
-	for _, f := range a.folders {
-		if sameHost(f.host, host) {
-			return f
-		}
-	}
-	return nil
-}
-
 // newHosts returns the hosts that get a folder.
 func (a *Addition) newHosts() []addedHost {
 	return slices.DeleteFunc(slices.Clone(a.hosts), func(h addedHost) bool { return h.exists })
@@ -167,14 +140,9 @@ func (a *Addition) nodes() (nodes []nodeBlock) {
 	return nodes
 }
 
-func (a *Addition) certify() error {
-	out := filepath.Join(a.dir, hostsDir)
-	authority, err := certs.OpenAuthority(filepath.Join(a.dir, authorityDir), out)
-	if err != nil {
-		return err
-	}
+func (a *Addition) certifyHosts() error {
 	for _, h := range a.newHosts() {
-		if _, err := authority.Issue(out, []string{h.name}, certs.HostRole, certs.Year); err != nil {
+		if err := a.certify(h.name); err != nil {
 			return err
 		}
 	}
@@ -198,7 +166,7 @@ func recordLastNode(dir string, number int) error {
 
 func (a *Addition) writeFolders() error {
 	for _, h := range a.newHosts() {
-		if err := a.model.copyFor(h, a.nodes(), !a.needsZones); err != nil {
+		if err := a.model.copyTo(a.hostDir(h.name), h.node.id, a.nodes(), !a.needsZones); err != nil {
 			return err
 		}
 	}
@@ -231,12 +199,10 @@ func (a *Addition) extend(addresses []string) ([]string, bool) {
 	var scheme, port string
 	listed := map[string]bool{}
 	for _, address := range addresses {
-		address = strings.Trim(address, " /")
-		start := strings.LastIndex(address, "/") + 1
-		host, itsPort, _ := net.SplitHostPort(address[start:]) // A malformed address has no host.
+		itsScheme, host, itsPort := splitAddress(address)
 		listed[canonical(host)] = true
 		if port == "" && a.folderOf(host) != nil {
-			scheme = address[:start]
+			scheme = itsScheme
 			port = itsPort
 		}
 	}
@@ -251,35 +217,6 @@ func (a *Addition) extend(addresses []string) ([]string, bool) {
 	}
 	return addresses, true
 }
-
-// update replaces a file whose text has changed. The file keeps its mode, and a symbolic link stays one.
-func (a *Addition) update(name, old, text string) error {
-	if text == old {
-		return nil
-	}
-	path, err := filepath.EvalSymlinks(filepath.Join(a.dir, name))
-	if err != nil {
-		return err
-	}
-	info, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	a.updated = append(a.updated, name)
-	return certs.Replace(path, text, info.Mode().Perm())
-}
-
-// readOptional returns the text of a file, which is empty if the file is missing.
-func readOptional(path string) (string, error) {
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	}
-	return string(text), err
-}
-
-// Warnings says what Add could not update.
-func (a *Addition) Warnings() []string { return a.warnings }
 
 // NextSteps says what Add has written, and which commands make the hosts members.
 func (a *Addition) NextSteps() string {

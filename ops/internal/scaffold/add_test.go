@@ -23,8 +23,14 @@ func found(t *testing.T, hosts ...string) {
 
 func expectAdd(t *testing.T, code int, text string, args ...string) {
 	t.Helper()
+	expectChange(t, "-add", code, text, args...)
+}
+
+// expectChange runs init with a flag, and checks its exit code and a part of its output.
+func expectChange(t *testing.T, flag string, code int, text string, args ...string) {
+	t.Helper()
 	var said strings.Builder
-	got := cli.Run(t.Context(), append([]string{"init", "-add"}, args...), cli.Env{Stdout: &said, Stderr: &said})
+	got := cli.Run(t.Context(), append([]string{"init", flag}, args...), cli.Env{Stdout: &said, Stderr: &said})
 	if got != code || !strings.Contains(said.String(), text) {
 		t.Fatalf("%q: exit %d, want %d with %q:\n%s", args, got, code, text, &said)
 	}

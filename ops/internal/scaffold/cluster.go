@@ -2,8 +2,8 @@
 // a folder for each host, and the environment of clients.
 //
 // The package uses no network, and resolves no name. Cluster.Write replaces no file, and leaves nothing behind if it
-// fails. Add extends those files by further hosts. It only inserts text into the operator's files, one file in one
-// step, so it can be repeated after an interruption.
+// fails. Add extends those files by further hosts, and Replace gives a host's place to another. Both keep the
+// operator's edits, delete nothing, and change one file in one step, so they can be repeated after an interruption.
 package scaffold
 
 import (

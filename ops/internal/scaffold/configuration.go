@@ -16,8 +16,10 @@ import (
 // nodeBlock is a storage_node block.
 type nodeBlock struct{ id, host, port string }
 
+func (n nodeBlock) address() string { return net.JoinHostPort(n.host, n.port) }
+
 func (n nodeBlock) String() string {
-	return fmt.Sprintf("storage_node %q { address = %q }", n.id, net.JoinHostPort(n.host, n.port))
+	return fmt.Sprintf("storage_node %q { address = %q }", n.id, n.address())
 }
 
 // configuration is a host's pairdb.hcl. A change replaces only the bytes that the parser names, so the operator's
@@ -34,12 +36,16 @@ func readConfiguration(path string) (*configuration, error) {
 	if err != nil {
 		return nil, err
 	}
-	file, problems := hclsyntax.ParseConfig(text, path, hcl.InitialPos)
+	return parseConfiguration(path, string(text))
+}
+
+func parseConfiguration(path, text string) (*configuration, error) {
+	file, problems := hclsyntax.ParseConfig([]byte(text), path, hcl.InitialPos)
 	if problems.HasErrors() {
 		return nil, problems
 	}
 
-	c := &configuration{text: string(text), body: file.Body.(*hclsyntax.Body)}
+	c := &configuration{text: text, body: file.Body.(*hclsyntax.Body)}
 	for _, block := range c.body.Blocks {
 		if block.Type != "storage_node" {
 			continue
@@ -74,10 +80,36 @@ func (c *configuration) nodeOn(host string) (nodeBlock, bool) {
 	return nodeBlock{}, false
 }
 
+func (c *configuration) hasNode(id string) bool {
+	return slices.ContainsFunc(c.nodes, func(n nodeBlock) bool { return n.id == id })
+}
+
+// withAddress returns the file's text, in which the block with the id of n, if there is one, has the address of n.
+func (c *configuration) withAddress(n nodeBlock) string {
+	for _, block := range c.body.Blocks {
+		if block.Type == "storage_node" && block.Labels[0] == n.id {
+			at := block.Body.Attributes["address"].Expr.Range()
+			return c.text[:at.Start.Byte] + quoteHCL(n.address()) + c.text[at.End.Byte:]
+		}
+	}
+	return c.text
+}
+
+// opsPort returns the port of health checks.
+func (c *configuration) opsPort() string {
+	for _, block := range c.body.Blocks {
+		_, port, err := net.SplitHostPort(stringOf(block.Body.Attributes["listen"]))
+		if block.Type == "metrics" && err == nil {
+			return port
+		}
+	}
+	return "9090"
+}
+
 // missingBlocks returns the text to append, so that the file has a block for each of the nodes.
 func (c *configuration) missingBlocks(nodes []nodeBlock) (text string) {
 	for _, n := range nodes {
-		if !slices.ContainsFunc(c.nodes, func(old nodeBlock) bool { return old.id == n.id }) {
+		if !c.hasNode(n.id) {
 			text += n.String() + "\n"
 		}
 	}

@@ -38,14 +38,14 @@ type folder struct {
 // readFolders returns the folders that have a configuration. Others have only a certificate, or are incomplete.
 func readFolders(dir string) (folders []*folder, err error) {
 	entries, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil {
 		return nil, err
 	}
 	for _, entry := range entries {
 		if entry.Type().IsRegular() {
 			continue
 		}
-		f, err := readFolder(filepath.Join(dir, entry.Name()))
+		f, err := readFolder(filepath.Join(dir, entry.Name()), entry.Name())
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -57,8 +57,8 @@ func readFolders(dir string) (folders []*folder, err error) {
 	return folders, nil
 }
 
-func readFolder(dir string) (f *folder, err error) {
-	f = &folder{dir: dir, host: filepath.Base(dir)}
+func readFolder(dir, host string) (f *folder, err error) {
+	f = &folder{dir: dir, host: host}
 	if f.config, err = readConfiguration(filepath.Join(dir, configurationFile)); err != nil {
 		return nil, err
 	}
@@ -86,9 +86,9 @@ func (f *folder) zone() string {
 	return stringOf(f.config.body.Attributes["zone"])
 }
 
-// copyFor completes the folder of another host, which has its certificate. Files that are already there stay.
-func (f *folder) copyFor(h addedHost, nodes []nodeBlock, sameZone bool) error {
-	dir := filepath.Join(filepath.Dir(f.dir), h.name)
+// copyTo completes dir, the folder of another host, which has its certificate and runs the node with the id.
+// The configuration gets a block for each of the nodes. Files that are already there stay.
+func (f *folder) copyTo(dir, id string, nodes []nodeBlock, sameZone bool) error {
 	names, err := f.filesInUse()
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func (f *folder) copyFor(h addedHost, nodes []nodeBlock, sameZone bool) error {
 		case configurationFile:
 			text = f.config.adapt(f.host, dir, sameZone) + f.config.missingBlocks(nodes)
 		case unitFile, variablesFile:
-			text = adaptUnit(text, h.node.id, sameZone)
+			text = adaptUnit(text, id, sameZone)
 		}
 		if err := certs.Create(dir, name, text, info.Mode().Perm()); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err

@@ -26,6 +26,13 @@ const awaitMembers = `  for n in %s; do
     until coordinator node list | grep "^$n .* active"; do sleep 1; done; done
 `
 
+const awaitReplacement = `
+the other hosts need no restart; wait until the new host has its data:
+  . ./pairdb.env
+  until coordinator health -ops https://%s; do sleep 1; done
+  coordinator status
+`
+
 // startCommands says how to start hosts, which run the storage nodes with the ids. A shell expands words to the hosts.
 func startCommands(words string, hosts, ids []string) string {
 	if !isLoopback(hosts[0]) {

@@ -20,15 +20,25 @@ import (
 )
 
 // deploySection returns the lines of code under a heading of deploy.md or other-deployments.md.
-func deploySection(t *testing.T, heading string) (lines []string) {
-	const dir = "../../../docs/operations/"
-	pages := readText(t, dir+"deploy.md") + readText(t, dir+"other-deployments.md")
-	_, section, found := strings.Cut(pages, "## "+heading+"\n")
-	if !found {
-		t.Fatalf("neither page has a section %q", heading)
+func deploySection(t *testing.T, heading string) []string {
+	return codeLines(sectionOf(t, heading, "operations/deploy.md", "operations/other-deployments.md"))
+}
+
+// sectionOf returns the text under a heading, up to the next one, from the first of the pages that has the heading.
+func sectionOf(t *testing.T, heading string, pages ...string) string {
+	for _, page := range pages {
+		if _, section, found := strings.Cut(readText(t, "../../../docs/"+page), "## "+heading+"\n"); found {
+			section, _, _ = strings.Cut(section, "\n##")
+			return section
+		}
 	}
-	section, _, _ = strings.Cut(section, "\n#")
-	for line := range strings.SplitSeq(section, "\n") {
+	t.Fatalf("none of %q has a section %q", pages, heading)
+	return ""
+}
+
+// codeLines returns the indented lines of a text.
+func codeLines(text string) (lines []string) {
+	for line := range strings.SplitSeq(text, "\n") {
 		if command, ok := strings.CutPrefix(line, "    "); ok {
 			lines = append(lines, command)
 		}
@@ -120,6 +130,33 @@ func TestDocumentedGrowth(t *testing.T) {
 			`echo "members: $(coordinator node list | grep -c ' active')"`,
 		})
 	expectMatches(t, output, `^members: 6$`, `^\d+ rounds without a failure$`)
+}
+
+// The commands of nodes.md replace a machine by one at a new address, which then has all keys.
+func TestDocumentedReplacement(t *testing.T) {
+	t.Parallel()
+	prepare, start := firstCommands(t)
+	output := deploy(t, prepare, start,
+		[]string{
+			`for h in $(ls hosts); do until coordinator health -ops https://$h:9090; do sleep 0.2; done; done`,
+			`coordinator bench -mix write -keys 200 -count 200 -workers 8 -keep`,
+			`coordinator keys -values > before`,
+			`node=$(coordinator node list | grep -F c.example.net:7000 | cut -d' ' -f1)`,
+		},
+		codeLines(sectionOf(t, "Replace a machine", "operations/nodes.md")),
+		[]string{
+			`coordinator node list -addr d.example.net:50051 | grep "^$node  *d.example.net:7000  *active"`,
+			`echo "folders: $(ls hosts | wc -l)"`,
+			// The file on this machine still has the old address.
+			`ssh a.example.net 'sudo systemctl restart pairdb'`,
+			`until coordinator health -ops https://a.example.net:9090; do sleep 0.2; done`,
+			// Without the second machine, no quorum can do without the new one.
+			`ssh b.example.net 'sudo systemctl disable --now pairdb'`,
+			`coordinator keys -values | cmp - before`,
+			`python3 -c 'import pairdb; print("visits:", pairdb.Client().increment("visits"))'`,
+			`echo "members: $(coordinator node list | grep -c :7000)"`,
+		})
+	expectMatches(t, output, `^folders: 3$`, `^visits: 2$`, `^members: 3$`, `does not change a member's address`)
 }
 
 func TestDocumentedClusterWithRedis(t *testing.T) {

@@ -26,10 +26,11 @@ setting() { sed -n "s|/etc/pairdb|etc|; s|/usr/local/bin/||; s|^$1=-\?||p" etc/p
 
 # systemctl starts the unit's command with only the files and variables that the unit names.
 systemctl() {
-  if [ "$1" = restart ]; then
+  if [ "$1" = restart ] || [ "$1" = disable ]; then
     kill "$(cat pid)"
     flock pid rm pid # The process holds the lock until it ends.
   fi
+  [ "$1" != disable ] || return 0
   [ ! -e pid ] || return 0
   export CREDENTIALS_DIRECTORY=$PWD/credentials
   mkdir -p credentials
