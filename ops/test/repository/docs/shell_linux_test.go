@@ -44,7 +44,8 @@ func startShell(t *testing.T, dir, script string) *shell {
 	output, err := os.Create(filepath.Join(t.TempDir(), "output"))
 	must.Succeed(t, err)
 	defer output.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	// The limit only ends a script that hangs. On a busy machine, founding two clusters takes minutes.
+	ctx, cancel := context.WithTimeout(context.Background(), 6*time.Minute)
 	t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, "bash", "-e", "-c", script)
 	// Wait would wait for servers to close a pipe.
