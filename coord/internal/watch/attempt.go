@@ -23,8 +23,8 @@ type attempt struct {
 	begun  bool // begun is set once the consumer has got an update.
 	resync bool // resync is that of the last update.
 	// heard is when the watch has last had an update. Waits for a turn or for the tenant's rate postpone it.
-	heard     time.Time
-	forgotten time.Time // forgotten is when the watch has last forgotten which versions it has sent.
+	heard time.Time
+	aged  time.Time // aged is when rest has last called follower.ageSent.
 }
 
 // step runs a step of the watch in the tenant's turn, and ends the turn with the watch's batch.
@@ -90,9 +90,9 @@ func (a *attempt) rest() {
 	w.follower.sealed.shrink()
 	w.follower.next.shrink()
 	// The sent versions save reads while the slower replicas report them, which is soon over.
-	if time.Since(a.forgotten) >= coord.WatchLag {
-		a.forgotten = time.Now()
-		clear(w.follower.sent[:])
+	if time.Since(a.aged) >= coord.WatchLag {
+		a.aged = time.Now()
+		w.follower.ageSent()
 	}
 }
 
@@ -128,6 +128,9 @@ func (a *attempt) forward(ctx context.Context, u coord.WatchUpdate) error {
 func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
 	if err := a.send(u); err != nil {
 		return err
+	}
+	if a.resync && !u.Resync {
+		clear(a.watch.follower.sent[:]) // No log is about to report the listed versions.
 	}
 	a.token = u.Token
 	a.begun = true

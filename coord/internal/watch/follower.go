@@ -269,12 +269,17 @@ func (f *follower) found(b *batch, key string, version *coord.Head, now time.Tim
 		}
 	}
 	if len(f.sent[0]) >= maxSent || f.sent[0] == nil {
-		f.sent[1] = f.sent[0]
-		f.sent[0] = map[string]coord.Head{}
+		f.ageSent()
 	}
 	f.sent[0][key] = *version
 	delete(f.sent[1], key)
 	return send
+}
+
+// ageSent forgets the older sent versions, and makes the others the older ones.
+func (f *follower) ageSent() {
+	f.sent[1] = f.sent[0]
+	f.sent[0] = map[string]coord.Head{}
 }
 
 // mayBeCollected reports whether the replicas may have dropped a tombstone with a reported timestamp, which is 0 if

@@ -445,3 +445,20 @@ func TestWatch_ANodeThatReturnsDuringAListingCausesNoError(t *testing.T) {
 		expect(c, "events", copies.Events("shop-a"), "[reset reset synced]")
 	}}.run(t)
 }
+
+func TestWatch_ALateReplicaRepeatsNoChangeOfAQuietTenant(t *testing.T) {
+	scenario{steadyCluster(), func(c *cluster.Cluster) {
+		shop := openShop(c, "shop-a", 3, 0)
+		var changes atomic.Int64
+		defer watchTenants(c, allShops(), func(u coord.TenantUpdate) error {
+			changes.Add(int64(len(u.Keys)))
+			return nil
+		})()
+		time.Sleep(12 * time.Second)
+
+		c.Node("n3").SlowDisk(100 * time.Millisecond)
+		c.Must(fillShop(c, shop, "k", 2))
+		time.Sleep(2 * time.Second)
+		expect(c, "changes", changes.Load(), 2)
+	}}.run(t)
+}
