@@ -4,7 +4,7 @@ import builtins
 import json
 import math
 from base64 import b64decode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -47,9 +47,13 @@ class Entry:
         """The value, decoded as UTF-8."""
         return self.value.decode()
 
-    def json(self) -> Any:
-        """Return the value, parsed as JSON. Integers of any size stay exact."""
-        return json.loads(self.value)
+    def json(self, *, parse_float: Callable[[str], Any] | None = None) -> Any:
+        """Return the value, parsed as JSON. Integers of any size stay exact.
+
+        Other numbers are rounded to floats, unless you pass `parse_float=Decimal`. Do that before you write back a
+        value that has exact decimals, such as amounts of money.
+        """
+        return json.loads(self.value, parse_float=parse_float)
 
     def decode(self, kind: builtins.type[T]) -> T:
         """Return the value as an instance of a class, such as a dataclass, by the client's codec."""

@@ -1,4 +1,4 @@
-"""The conditions of a query as JSON. The module json would not keep a Decimal exact, and converts keys silently.
+"""The conditions of a query as JSON. The module json alone would convert keys silently, and knows no times.
 
 The coordinator checks the names of fields and operators.
 """
@@ -53,7 +53,7 @@ def _value(value: object) -> bytes:
         case float() if math.isfinite(value):
             return to_json(value)
         case Decimal() if value.is_finite():
-            return str(value).encode()
+            return to_json(value)
         case float() | Decimal():
             raise ValueError("the number is NaN or infinite, want a finite one")
         case datetime() if value.utcoffset() is None:
