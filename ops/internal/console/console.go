@@ -7,6 +7,7 @@ import (
 	"compress/gzip"
 	"context"
 	"embed"
+	"io/fs"
 	"net/http"
 	"path"
 	"strings"
@@ -115,24 +116,21 @@ func (c *Console) Attach(e *Engine) { c.engine.Store(e) }
 var page embed.FS
 
 // files maps URL patterns to the embedded files of the page.
-var files = map[string]string{
-	"/{$}":               "index.html",
-	"/console/app.js":    "app.js",
-	"/console/api.js":    "api.js",
-	"/console/data.js":   "data.js",
-	"/console/json.js":   "json.js",
-	"/console/value.js":  "value.js",
-	"/console/views.js":  "views.js",
-	"/console/chart.js":  "chart.js",
-	"/console/key.js":    "key.js",
-	"/console/ring.js":   "ring.js",
-	"/console/trace.js":  "trace.js",
-	"/console/faults.js": "faults.js",
-	"/console/tenant.js": "tenant.js",
-	"/console/dom.js":    "dom.js",
-	"/console/style.css": "style.css",
-	"/console/uplot.js":  "uplot/uPlot.js",
-	"/console/uplot.css": "uplot/uPlot.css",
+var files = pageFiles()
+
+func pageFiles() map[string]string {
+	all := map[string]string{
+		"/{$}":               "index.html",
+		"/console/style.css": "style.css",
+		"/console/uplot.js":  "uplot/uPlot.js",
+		"/console/uplot.css": "uplot/uPlot.css",
+	}
+	scripts, _ := fs.Glob(page, "page/*.js") // Glob fails only for a malformed pattern.
+	for _, script := range scripts {
+		name := path.Base(script)
+		all["/console/"+name] = name
+	}
+	return all
 }
 
 var contentTypes = map[string]string{

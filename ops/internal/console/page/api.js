@@ -23,8 +23,10 @@ export const read = async (path, options) => (await request(path, options)).json
 export const query = (parameters) => `${new URLSearchParams(Object.entries(parameters).filter(([, value]) => value))}`;
 
 // api returns the path of a tenant's route in the HTTP API.
-export const api = (tenant, route, parameters = {}) =>
-  `console/v1/tenants/${encodeURIComponent(tenant)}/${route}?${query(parameters)}`;
+export function api(tenant, route, parameters = {}) {
+  const path = `console/v1/tenants/${encodeURIComponent(tenant)}/${route}`, search = query(parameters);
+  return search ? `${path}?${search}` : path; // The API refuses a POST whose path ends with a question mark.
+}
 
 // explainFailure returns the message of a change that has failed, and says if the change is in doubt.
 export function explainFailure(error) {

@@ -1,6 +1,7 @@
 // The console reads a stream of states and shows them.
 import { $, bytes, clock, duration, element, limits, line, number, row, visible } from './dom.js';
 import { offerTenants, showData, useSession } from './data.js';
+import { showIndexes } from './indexes.js';
 import { showReplicas } from './key.js';
 import { link, offer } from './views.js';
 import { addPoints } from './chart.js';
@@ -244,6 +245,7 @@ async function begin() {
     ...(session.status && {
       overview: streamed, tenants: streamed, diagnosis: session.replicas ? showReplicas : streamed,
     }),
+    ...(session.manages && { indexes: showIndexes }),
     ...(session.grants.length && { data: showData }),
   });
   if (session.status) follow();

@@ -23,6 +23,8 @@ export function row(table, cells, attributes) {
 export const line = (table, text, style) =>
   element('tr', { class: 'line' }, element('td', { colspan: table.tHead.rows[0].cells.length, class: style }, text));
 
+export const invisible = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+
 // visible writes the control characters of a key as \xNN, and other invisible ones as \u{NNNN}. fromVisible is its
 // inverse. A browser hides such characters or lets them reverse the text, and a text field drops line breaks.
 export const visible = (key) =>
@@ -42,6 +44,9 @@ export function number(n) {
   if (a >= 100 || Number.isInteger(n)) return n.toFixed(0);
   return n.toFixed(a >= 10 ? 1 : 2);
 }
+
+// count formats a whole number exactly.
+export const count = (n) => n.toLocaleString('en-GB');
 
 export const bytes = (n) => number(n) + (n < 1e4 ? ' B' : 'B'); // number has added a letter
 

@@ -3,14 +3,22 @@ import { element } from './dom.js';
 
 const maxDepth = 40;
 
+export function isJSON(text) {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+// tokensOf cuts valid JSON into its tokens. An empty object or array is one token.
+export const tokensOf = (text) => text.match(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[\w.+-]+|\S/g);
+
 // formatJSON returns the formatted text as elements, or undefined unless it is a JSON object or array.
 export function formatJSON(text) {
-  try {
-    if (!(JSON.parse(text) instanceof Object)) return undefined;
-  } catch {
-    return undefined;
-  }
-  const out = new DocumentFragment(), tokens = text.match(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[\w.+-]+|\S/g);
+  if (!/^\s*[{[]/.test(text) || !isJSON(text)) return undefined;
+  const out = new DocumentFragment(), tokens = tokensOf(text);
   let depth = 0;
   const newLine = (by) => {
     depth += by;

@@ -1,7 +1,9 @@
 // One key of the data view, and its editor. Every change is conditional on the version that is shown.
 import { api, explainFailure, request } from './api.js';
+import { copy } from './copy.js';
 import { $, bytes, dayAndClock, element, fromVisible, timeLeft, visible } from './dom.js';
 import { formatJSON } from './json.js';
+import { integerOrTime, spell, spelled } from './spelling.js';
 import { link } from './views.js';
 
 const maxShown = 100_000, maxShownBinary = 1024, editor = $('editor');
@@ -28,7 +30,8 @@ export function openKey(options) {
 
 async function load() {
   const asked = shown = { ...shown };
-  $('value-name').textContent = visible(shown.key);
+  $('value-name').replaceChildren(...spelled(shown.key));
+  $('stored-key').textContent = visible(shown.key);
   setMode('wait');
   $('value-name').focus();
   try {
@@ -89,8 +92,22 @@ function edit() {
   key.value = visible(shown.key);
   value.value = shown.text ?? '';
   ttl.value = $('not-json').textContent = '';
+  offerParts();
   ttl.placeholder = shown.version ? 'unchanged' : 'never';
   (shown.version ? value : key).focus();
+}
+
+// withParts returns a new key's name with integers and times as the clients store them. Its folder stays as it is.
+function withParts(name) {
+  const folder = name.startsWith(shown.key) ? shown.key.slice(0, shown.key.lastIndexOf('/') + 1) : '';
+  return folder + name.slice(folder.length).split('/').map((segment) => integerOrTime(segment) ?? segment).join('/');
+}
+
+// offerParts lets the user choose the stored form, because only the application knows whether its 17 is text.
+function offerParts() {
+  const name = fromVisible(editor.elements.key.value);
+  $('use-parts').textContent = visible(withParts(name));
+  $('parts-offer').hidden = !!shown.version || withParts(name) === name;
 }
 
 function close(next = '', changed = false) {
@@ -132,6 +149,12 @@ editor.addEventListener('submit', (event) => {
   change('PUT', { key: fromVisible(key.value), ...expiry },
     new Blob([value.value], { type: 'application/octet-stream' }));
 });
+editor.elements.key.addEventListener('input', offerParts);
+$('use-parts').addEventListener('click', () => {
+  editor.elements.key.value = $('use-parts').textContent;
+  editor.elements.value.focus();
+  offerParts();
+});
 editor.elements.value.addEventListener('input', ({ target: { value } }) => {
   const broken = /^\s*[{[]/.test(value) && value.length <= maxShown && !formatJSON(value);
   $('not-json').textContent = broken ? 'This is not valid JSON.' : '';
@@ -141,11 +164,13 @@ $('value-card').addEventListener('keydown', (event) => {
   if (event.key === 'Enter' && (event.ctrlKey || event.metaKey) && !editor.hidden) editor.requestSubmit();
 });
 $('edit').addEventListener('click', edit);
+$('copy-key').addEventListener('click', () => copy(shown.key, $('stored-key')));
 $('reload').addEventListener('click', load);
 $('close').addEventListener('click', () => close());
 $('cancel').addEventListener('click', () => (shown.version ? load() : close()));
 $('delete').addEventListener('click', () => {
-  $('doomed').textContent = visible(shown.key);
+  const spelling = spell(shown.key);
+  $('doomed').textContent = visible(spelling === shown.key ? spelling : `${spelling} (${shown.key})`);
   $('confirm').showModal();
 });
 $('confirmed').addEventListener('click', () => change('DELETE', { key: shown.key }));

@@ -56,7 +56,6 @@ func TestKeyBrowser(t *testing.T) {
 	api := freeAddress(t)
 	start(t, "-dev", "-data", t.TempDir(), "-listen", grpc, "-ops-listen", ops, "-redis-listen", "127.0.0.1:0",
 		"-http-listen", api)
-	const markup = `<b id=markup>&amp;#`
 	keys := fmt.Sprintf(`{"key":%q,"value":%[1]q}
 {"key":"binary","value_base64":"AP8="}
 {"key":"hash","type":"hash","members":{"name":"Ada"}}
@@ -94,8 +93,8 @@ func TestKeyBrowser(t *testing.T) {
 
 	do(t, ctx, click("#keys .folder"))
 	listsOrders(t, ctx, 0, 49)
-	do(t, ctx, click("#more"))
-	listsOrders(t, ctx, 0, 59)
+	do(t, ctx, click("#next"))
+	listsOrders(t, ctx, 50, 59)
 	do(t, ctx, chromedp.Evaluate(`history.back()`, nil))
 	says(t, ctx, "#value", markup)
 	do(t, ctx, enter("prefix", "order/\r"), click("#range summary"))

@@ -7,9 +7,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -34,48 +31,25 @@ func tabTo(t *testing.T, ctx context.Context, selector, keys string) {
 
 // People with different tokens use the console behind a path prefix, with the keyboard alone.
 func TestTokensAndEditsByKeyboard(t *testing.T) {
-	dir := t.TempDir()
-	grpc := freeAddress(t)
-	ops := freeAddress(t)
-	var settings strings.Builder
+	g := startGuarded(t)
 	token := func(flags ...string) string {
-		settings.Reset()
-		cmd := exec.Command(binary, append([]string{"token", "-dev", dir}, flags...)...)
-		cmd.Stderr = &settings
-		out, err := cmd.Output()
-		if err != nil {
-			t.Fatal(err, &settings)
-		}
-		return strings.TrimSpace(string(out))
+		signed, _ := g.sign(t, flags...)
+		return signed
 	}
-	file := func(name, text string) string {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return filepath.Join(dir, name)
-	}
-	admin := token("-role", "admin", "-tenant", "*")
-	_, auth, _ := strings.Cut(settings.String(), "in the configuration:\n")
-	start(t, "-listen", grpc, "-ops-listen", ops, "-config", file("c.hcl", fmt.Sprintf(`data_dir = %q
-metadata "sqlite" {}
-idempotency "cluster" {}
-storage { embedded = 3 }
-%s`, t.TempDir(), auth)))
 	run := func(args ...string) {
 		t.Helper()
-		client(t, append(args, "-addr", grpc, "-tenant", "shop", "-token-file", file("admin", admin))...)
+		g.run(t, args...)
 	}
-	run("tenant", "create", "shop")
 	run("tenant", "create", "bank")
 	run("tenant", "set-limits", "shop", "-stored-bytes", "1000000")
-	run("load", file("keys", `{"key":"secret/queue","type":"list","members":[`+strings.Repeat(`"x",`, 5000)+`"x"]}`))
+	run("load", fileWith(t, `{"key":"secret/queue","type":"list","members":[`+strings.Repeat(`"x",`, 5000)+`"x"]}`))
 	run("put", "config/mode", "live")
 	for i, name := range strings.Fields("guests/1 saved/1 ada alan barbara donald edsger grace ken leslie radia") {
 		run("put", "carts/"+name, "-ttl", fmt.Sprint(10*i+10, "h"),
 			`{"id":9007199254740993,"customer":"`+name+`","items":["tea","scones"],"paid":false}`)
 	}
 	proxy := httptest.NewServer(http.StripPrefix("/tools/db",
-		httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: ops})))
+		httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: g.ops})))
 	t.Cleanup(proxy.Close)
 	ctx := launch(t)
 	chromedp.ListenTarget(ctx, func(event any) {
@@ -125,7 +99,7 @@ storage { embedded = 3 }
 	tabTo(t, ctx, "#edit", "\r two\t\r")
 	says(t, ctx, "#value", "one two")
 	says(t, ctx, "#facts", "expires in 4.2 d")
-	says(t, ctx, "#keys tr:has([aria-current])", "7 B\t4.2 d")
+	says(t, ctx, "#keys tr:has([aria-current])", "4.2 d")
 
 	// Neither an edit nor a deletion touches a version that was not shown.
 	run("put", "carts/adam", "theirs")
@@ -151,7 +125,7 @@ storage { embedded = 3 }
 	waitFor(t, ctx, `!document.getElementById('create-tenant').checkVisibility()`)
 
 	reloadBy("#logout")
-	signIn(admin, "Overview,Data,Tenants,Diagnosis")
+	signIn(g.admin, "Overview,Data,Tenants,Indexes,Diagnosis")
 	says(t, ctx, "#collections", "secret/queue")
 
 	// The data view goes on refreshing if its timer fires between a change of the URL and the event for that change.
@@ -205,5 +179,4 @@ storage { embedded = 3 }
 	tabTo(t, ctx, "#keys [data-key]", "\r")
 	says(t, ctx, "#value", "{\n  \"id\": 9007199254740993,\n")
 	says(t, ctx, "#stored", "kB of 1.0 MB")
-	picture(t, ctx, "data")
 }

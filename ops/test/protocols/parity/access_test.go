@@ -17,7 +17,7 @@ import (
 var accessRules = map[string]string{
 	"read": "ReadKeyValue BatchRead ListKeys ScanKeys WatchKeys GetLease WatchLease ListLeases ListHotKeys " +
 		"load-key-value get-value head-value batch-read list-keys watch-keys get-lease list-leases list-hot-keys " +
-		"QueryKeys query-keys GET:keys GET:keys/{key...} GET:leases GET:hot-keys",
+		"QueryKeys query-keys GET:keys GET:keys/{key...} GET:leases GET:hot-keys POST:query",
 	"write": "WriteKeyValue DeleteKeyValue IncrementKeyValue BatchWrite Pipeline Transact AcquireLease ReleaseLease " +
 		"store-key-value put-value delete-value increment transact batch-write batch-calls shared-calls " +
 		"acquire-lease renew-lease release-lease transaction PUT:keys/{key...} DELETE:keys/{key...}",
@@ -27,7 +27,7 @@ var accessRules = map[string]string{
 	"tenant": "multi exec discard unwatch ping info role time readonly readwrite select echo client command config " +
 		"script evalsha evalsha_ro",
 	"admin monitor backup tenant": "GetTenant GetTenantLimits get-tenant get-tenant-limits GET:limits",
-	"admin monitor backup":        "GetStatus ListTenants list-tenants ListIndexes list-indexes",
+	"admin monitor backup":        "GetStatus ListTenants list-tenants ListIndexes list-indexes GET:v1/indexes",
 	"admin monitor": "ListStorageNodes ListCoordinators ListMigrations GetMigrationStatus GetUpgradeStatus " +
 		"list-storage-nodes get-migration GET:events",
 	"admin backup":  "BeginBackup ExportVersions EndBackup RecordBackup",

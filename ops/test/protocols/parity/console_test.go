@@ -39,7 +39,11 @@ func (s *site) consoleRequests(token string) (all []request) {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
 	}
 	reasons := map[int]string{400: "BROKEN", 401: "UNAUTHENTICATED", 403: "FORBIDDEN", 500: "INTERNAL"}
-	bodies := map[string]string{"POST:v1/tenants": `{"tenant_id":"new"}`, "PUT:limits": `{"concurrency":0}`}
+	bodies := map[string]string{
+		"POST:v1/tenants": `{"tenant_id":"new"}`,
+		"PUT:limits":      `{"concurrency":0}`,
+		"POST:query":      `{"prefix":"{key...}","scan":true}`,
+	}
 	for _, pattern := range console.Routes() {
 		method, path, _ := strings.Cut(pattern, " ")
 		name := method + ":" + strings.TrimPrefix(strings.TrimPrefix(path, "/console/"), "v1/tenants/{tenant}/")
@@ -50,8 +54,8 @@ func (s *site) consoleRequests(token string) (all []request) {
 			path += "?frozen=false"
 		}
 		all = append(all, request{name: name, send: func(keys []string, _ string) []result {
-			filled := strings.NewReplacer("{tenant}", cluster.Tenant, "{key...}", keys[0]).Replace(path)
-			response, err := c.open(method, filled, bodies[name])
+			fill := strings.NewReplacer("{tenant}", cluster.Tenant, "{key...}", keys[0]).Replace
+			response, err := c.open(method, fill(path), fill(bodies[name]))
 			must.Succeed(s.t, err)
 			response.Body.Close()
 			return []result{{reason: reasons[response.StatusCode], message: response.Status}}

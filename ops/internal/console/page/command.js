@@ -1,0 +1,33 @@
+// A query as a command line for a POSIX shell.
+import { invisible } from './dom.js';
+
+// The command cuts a condition at its first operator, and trims the field.
+const unnameableField = /[=<>]|\s(in|starts_with)\b|^\s|\s$/;
+
+// zsh expands a word that begins with =.
+const quote = (word) => (/^[\w./:,@%+-][\w./:,@%+=-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+function conditionWord({ field, operator, json }) {
+  // Without a space, the field "a!" and the operator "=" would become "a" and "!=".
+  const space = /\w/.test(operator) || field.endsWith('!') ? ' ' : '';
+  return [field, operator, json].join(space);
+}
+
+// commandOf returns the command line for a query, or undefined if there is none that is safe and means the same.
+export function commandOf({ tenant, prefix, conditions, orderBy, reverse, scan }) {
+  if (conditions.some((c) => unnameableField.test(c.field))) return undefined;
+  const operands = [prefix, ...conditions.map(conditionWord)];
+  const words = [
+    'coordinator', 'query', '-tenant', tenant,
+    ...(orderBy.length ? ['-order-by', orderBy.join(',')] : []),
+    ...(reverse ? ['-reverse'] : []),
+    ...(scan ? ['-scan'] : []),
+    // The command would take such an operand for a flag, or would trim it.
+    ...(operands.some((word) => /^$|^[\s-]|\s$/.test(word)) ? ['--'] : []),
+    ...operands,
+  ];
+
+  // A terminal obeys pasted control characters, also within quotes.
+  const line = words.map(quote).join(' ');
+  return line.search(invisible) < 0 ? line : undefined;
+}

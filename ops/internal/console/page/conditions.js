@@ -1,0 +1,36 @@
+// The conditions of a query, as { field, operator, json }. A value stays JSON text from the keyboard to the
+// coordinator, because a JavaScript number would round it.
+import { invisible, visible } from './dom.js';
+import { isJSON } from './json.js';
+
+const listItem = /\s*("(?:[^"\\]|\\.)*"|[^,]*?)\s*,/gsy;
+
+// parseCondition returns the condition that somebody has typed, or throws an error that says what to change.
+export function parseCondition(field, operator, typed) {
+  if (!field) throw new Error('A condition needs a field, such as status or address.city.');
+  const name = visible(field);
+  if (operator !== 'in') return { field, operator, json: parseValue(name, typed.trim(), operator === 'starts_with') };
+  const items = [...`${typed.trim().replace(/^\[(.*)\]$/s, '$1')},`.matchAll(listItem)];
+  return { field, operator, json: `[${items.map(([, item]) => parseValue(name, item)).join(',')}]` };
+}
+
+// parseValue takes a number, true, false, null or a quoted text as JSON, and anything else as text.
+function parseValue(name, typed, mustBeText) {
+  if (!typed) throw new Error(`A value for ${name} is missing. For empty text, type "".`);
+  if (typed[0] === '"' && !isJSON(typed)) {
+    throw new Error(`The quotes in the value for ${name} do not match. Within quotes, type \\" for " and \\\\ for \\.`);
+  }
+  const isLiteral = !mustBeText && !/^[{[]/.test(typed) && isJSON(typed);
+  const json = typed[0] === '"' || isLiteral ? typed : JSON.stringify(typed);
+  // The command line must show all that it does.
+  return json.replace(invisible, (c) => c.split('').map(escapeUnit).join(''));
+}
+
+const escapeUnit = (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`;
+
+// whereOf returns the JSON object for some conditions. The coordinator refuses an operator that a field has twice.
+export function whereOf(conditions) {
+  const fields = [...new Set(conditions.map((c) => c.field))];
+  const testsOf = (field) => conditions.filter((c) => c.field === field).map((c) => `"${c.operator}":${c.json}`);
+  return `{${fields.map((field) => `${JSON.stringify(field)}:{${testsOf(field).join(',')}}`).join(',')}}`;
+}

@@ -1,0 +1,62 @@
+// The fields of JSON documents. A field's value stays JSON text, because decoding it would round large numbers.
+import { isJSON, tokensOf } from './json.js';
+
+const maxDocumentLength = 1 << 20, maxColumns = 20, maxSuggestions = 200;
+
+// fieldsOf maps the names of a JSON object to their values. It returns undefined for any other or a very long text.
+export function fieldsOf(text) {
+  if (text.length > maxDocumentLength || !/^\s*\{/.test(text) || !isJSON(text)) return undefined;
+  const fields = new Map();
+  let depth = 0, member = [];
+  for (const token of tokensOf(text).slice(1)) {
+    if (depth === 0 && (token === ',' || token === '}')) {
+      const [name, , ...value] = member;
+      fields.set(JSON.parse(name), value.join('')); // Of repeated names, the last counts, as in a query.
+      member = [];
+      continue;
+    }
+    if (token === '{' || token === '[') depth++;
+    if (token === '}' || token === ']') depth--;
+    member.push(token);
+  }
+  return fields;
+}
+
+// withFields returns the keys of a response, each with its metadata, and with its fields if it is a document.
+export const withFields = ({ keys, metadata, values, types }) => (keys ?? []).map((key, i) => {
+  // A Redis hash arrives as JSON too, but matches no query.
+  const mayBeDocument = values?.[i] && (types?.[i] ?? 'string') === 'string';
+  return { key, ...metadata?.[i], fields: mayBeDocument ? fieldsOf(decode(values[i])) : undefined };
+});
+
+function decode(base64) {
+  // Such a value is not worth the time to decode it.
+  if (base64.length > 2 * maxDocumentLength) return '';
+  const value = Uint8Array.from(atob(base64), (c) => c.charCodeAt(0));
+  return new TextDecoder('utf-8', { ignoreBOM: true }).decode(value);
+}
+
+// commonFields returns the names that at least half of the documents have, unless most keys are no documents.
+export function commonFields(entries) {
+  const documents = entries.map((e) => e.fields).filter(Boolean), counts = new Map();
+  if (2 * documents.length < entries.length) return [];
+  for (const fields of documents) {
+    for (const name of fields.keys()) counts.set(name, (counts.get(name) ?? 0) + 1);
+  }
+  return [...counts.keys()].filter((name) => 2 * counts.get(name) >= documents.length).slice(0, maxColumns);
+}
+
+// queryFields returns fields of the documents as a query names them, such as status, address.city and tags[].
+export function queryFields(entries) {
+  const paths = new Set();
+  const add = (fields, parent) => {
+    for (const [name, value] of fields ?? []) {
+      // A query cannot name a field with these characters.
+      if (paths.size >= maxSuggestions || !/^[^.[\]\p{Cc}]{1,256}$/u.test(name)) continue;
+      if (value[0] === '{' && !parent) add(fieldsOf(value), `${name}.`);
+      else if (value[0] !== '{') paths.add(parent + name + (value[0] === '[' ? '[]' : ''));
+    }
+  };
+  for (const { fields } of entries) add(fields, '');
+  return [...paths];
+}

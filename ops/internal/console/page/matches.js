@@ -1,0 +1,116 @@
+// Shows a query while it runs: its matches, its count and progress, and its command line.
+import { commandOf } from './command.js';
+import { copy } from './copy.js';
+import { $, count, element, visible } from './dom.js';
+import { hidePages, showPages } from './pages.js';
+import { Query } from './query.js';
+import { showKeys } from './table.js';
+
+// shown has the place and the query. Its field running stops a run, paused says that the count is to wait, and drawn
+// has the page and the number of rows in the table.
+let shown;
+
+const counted = (n, one, many) => `${count(n)} ${n === 1 ? one : many}`;
+
+export function showMatches(place, question) {
+  shown = { place, query: new Query(question) };
+  const command = commandOf(question);
+  $('command').textContent = command ?? '';
+  $('command-line').hidden = !command;
+  $('no-command').hidden = !!command;
+  run(true);
+}
+
+export function endMatches() {
+  stopQuery();
+  shown = undefined;
+  $('matches').hidden = true;
+}
+
+export function stopQuery() {
+  shown?.running?.abort();
+}
+
+// findAgain shows the same page anew, and counts again.
+export function findAgain() {
+  if (!shown) return;
+  shown.query.recount();
+  shown.query.turnTo(shown.query.page.position);
+  run(true);
+}
+
+function turnTo(position) {
+  shown.query.turnTo(position);
+  run(!shown.paused); // Turning a page does not resume a count that somebody has stopped.
+}
+
+async function run(counts) {
+  stopQuery();
+  const asked = shown, running = shown.running = new AbortController();
+  shown.paused = !counts;
+  $('matches').hidden = false;
+  $('no-index').hidden = true;
+  $('browse-error').textContent = '';
+  draw();
+
+  let failure;
+  try {
+    for await (const _ of asked.query.run(running.signal, counts)) draw();
+  } catch (error) {
+    if (!running.signal.aborted) failure = error;
+  }
+  if (asked !== shown || running !== shown.running) return; // The card belongs to a later run.
+
+  shown.running = undefined;
+  shown.paused = !shown.query.isDone;
+  draw();
+  if (failure) showFailure(failure);
+}
+
+function draw() {
+  const { place, query, query: { page }, running, drawn } = shown;
+  // New rows would take the focus and the selection from somebody who reads while the count goes on.
+  if (drawn?.page !== page || drawn.rows !== page.entries.length) showKeys(place, [], page.entries);
+  shown.drawn = { page, rows: page.entries.length };
+  showPages(page.position, page.entries.length, query.pageIsFull && page.token, turnTo);
+  const isEmpty = page.ended && !page.entries.length;
+  $('browse-empty').textContent = isEmpty ? `No ${page.position.previous ? 'more ' : ''}documents match.` : '';
+
+  const hadFocus = $('progress').contains(document.activeElement);
+  $('progress').hidden = false;
+  $('working').hidden = $('stop').hidden = !running;
+  $('continue').hidden = !!running || query.isDone;
+  $('count').replaceChildren(...describe(query, running));
+  if (hadFocus) ($('progress').querySelector('button:not([hidden])') ?? $('find')).focus();
+}
+
+function describe({ question, index, total: { matches, visited, ended } }, running) {
+  const found = element('b', {}, counted(matches, 'match', 'matches') + (ended ? '' : ' so far'));
+  const way = question.scan ? `scanned ${counted(visited, 'key', 'keys')}` : index && `by the index ${visible(index)}`;
+  return [found, ...[way, !ended && !running && 'paused'].filter(Boolean).map((fact) => ` · ${fact}`)];
+}
+
+function showFailure(error) {
+  const { question, total } = shown.query, lacksIndex = error.reason === 'INDEX_NOT_FOUND';
+  // Only a busy or unreachable cluster may give another response to the same request.
+  const isFinal = lacksIndex || (error.status < 500 && error.status !== 429 && error.reason !== 'INDEX_BUILDING');
+  if (isFinal && !total.visited) {
+    $('progress').hidden = true;
+    hidePages();
+  }
+  if (!lacksIndex) {
+    $('browse-error').textContent = visible(error.message);
+    return;
+  }
+
+  const [creation] = visible(error.message).match(/coordinator index create .*/) ?? [];
+  const advice = ['For a frequent question, an administrator can create an index: ', element('code', {}, creation)];
+  $('index-advice').replaceChildren(...(creation ? advice : [visible(error.message)]));
+  $('scan').textContent = question.orderBy.length ? 'Scan without the order' : 'Scan';
+  $('no-index').hidden = false;
+  $('command-line').hidden = $('no-command').hidden = true;
+}
+
+$('stop').addEventListener('click', stopQuery);
+$('continue').addEventListener('click', () => run(true));
+$('copy-command').addEventListener('click', () => copy($('command').textContent, $('command')));

@@ -1,0 +1,85 @@
+// Runs a query: it fills one page, and then counts the other matches. Both take any number of requests, so a run
+// can be stopped between any two, and goes on from there.
+import { api, read } from './api.js';
+import { whereOf } from './conditions.js';
+import { withFields } from './documents.js';
+import { firstPage, pageSize } from './pages.js';
+
+// A run pauses after so many keys, or a forgotten tab could read a whole large tenant.
+const maxVisitedInRun = 100_000;
+// A page ends early once its values have so many bytes.
+const maxPageBytes = 3 << 20;
+
+const beginning = (token) => ({ token, ended: false, matches: 0, visited: 0 });
+
+export class Query {
+  // question has tenant, prefix, conditions, orderBy, reverse and scan.
+  constructor(question) {
+    this.question = question;
+    this.index = '';
+    this.recount();
+    this.turnTo(firstPage);
+  }
+
+  turnTo(position) {
+    this.page = { ...beginning(position.token), position, entries: [] };
+  }
+
+  recount() {
+    this.total = beginning();
+  }
+
+  get pageIsFull() {
+    const { ended, entries } = this.page;
+    return ended || entries.length >= pageSize || entries.reduce((sum, e) => sum + e.size, 0) >= maxPageBytes;
+  }
+
+  get isDone() {
+    return this.pageIsFull && this.total.ended;
+  }
+
+  // run yields after each response, until the page is full and, if counts is set, the count is complete.
+  async* run(signal, counts) {
+    let visited = 0;
+    while (visited < maxVisitedInRun && !(counts ? this.isDone : this.pageIsFull)) {
+      const response = await (this.pageIsFull ? this.#countMore(signal) : this.#fillPage(signal));
+      visited += response.visited;
+      yield;
+    }
+  }
+
+  async #fillPage(signal) {
+    const { page, total } = this;
+    const response = await this.#ask(page, { include_values: true, limit: pageSize - page.entries.length }, signal);
+    // A count that has got exactly this far need not read the same keys again.
+    if (!total.ended && total.token === page.token) advance(total, response);
+    advance(page, response);
+    page.entries.push(...withFields(response));
+    return response;
+  }
+
+  async #countMore(signal) {
+    const response = await this.#ask(this.total, { count: true }, signal);
+    advance(this.total, response);
+    return response;
+  }
+
+  // The conditions and the token contain values, so they travel in the body, which proxies do not log.
+  async #ask({ token }, options, signal) {
+    const { tenant, prefix, conditions, orderBy, reverse, scan } = this.question;
+    const others = JSON.stringify({ prefix, order_by: orderBy, reverse, scan, page_token: token, ...options });
+    const body = `{"where":${whereOf(conditions)},${others.slice(1)}`;
+    const headers = { 'Content-Type': 'application/json' };
+    const response = await read(api(tenant, 'query'), { method: 'POST', headers, body, signal });
+    signal.throwIfAborted();
+    this.index = response.index ?? '';
+    return response;
+  }
+}
+
+function advance(progress, response) {
+  progress.token = response.next_page_token;
+  progress.ended = !progress.token;
+  progress.matches += response.count;
+  progress.visited += response.visited;
+}

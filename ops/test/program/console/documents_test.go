@@ -1,0 +1,111 @@
+package console
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// tickets returns 120 documents, with keys from parts. Those with even numbers are open.
+func tickets() map[string]string {
+	subjects := []string{
+		"Cannot reset my password", "Invoice has the wrong address", "Parcel arrived damaged", "Export takes too long",
+		"Refund for order 4711", "Add a second user", "Card was charged twice",
+	}
+	customers := strings.Fields("Ada Alan Barbara Donald Edsger Grace Ken Leslie Radia")
+	values := map[string]string{}
+	for i := 1; i <= 120; i++ {
+		digits := strconv.Itoa(i)
+		values[fmt.Sprintf("ticket/=%c%s", 'a'+len(digits)-1, digits)] = fmt.Sprintf(
+			`{"subject":%q,"status":%q,"priority":%d,"customer":%q,"opened":"2026-05-%02dT%02d:30:00Z"}`,
+			subjects[i%len(subjects)], []string{"open", "closed"}[i%2], 1+i%3, customers[i%len(customers)],
+			1+i/8, 9+i%8)
+	}
+	return values
+}
+
+// numbers returns first, first+step and so on, up to last.
+func numbers(first, last, step int) (all []string) {
+	for i := first; i <= last; i += step {
+		all = append(all, strconv.Itoa(i))
+	}
+	return all
+}
+
+func TestDocumentsAreATable(t *testing.T) {
+	values := tickets()
+	values["exact/1"] = `{"id": 9007199254740993, "price": 0.10000000000000000001, "more": {"n": [1e400, 1.50]}}`
+	values["exact/2"] = `{"id": 1, "id": -9223372036854775809, "price": "1.50", "more": null, "rare": 1}`
+	values["exact/3"] = `{}`
+	values["exact/4"] = `{"id": broken`
+	values["hostile/"+markup] = fmt.Sprintf(`{%s: %[1]s, "__proto__": "a\u202eb", "": "", "\",}": "\",}", "long": %q}`,
+		asJSON(markup), strings.Repeat("x", 5000))
+	values["plain/1"] = "text"
+	values["plain/2"] = "[1]"
+	values["plain/3"] = `{"a":1}`
+	values["large/1"] = strings.Repeat("x", 100_000)
+	d := newDesk(t, values)
+
+	t.Run("each common field has a column", func(t *testing.T) {
+		d.open(t, "ticket/")
+		d.shows(t, "#keys th", "name", "subject", "status", "priority", "customer", "opened", "changed")
+		d.shows(t, "#keys tr:first-child td:not(.n)",
+			"1", "Invoice has the wrong address", "closed", "2", "Alan", "2026-05-01T10:30:00Z")
+	})
+
+	t.Run("pages turn both ways", func(t *testing.T) {
+		d.open(t, "ticket/")
+		d.press(t, "#next")
+		d.shows(t, "#keys a", numbers(51, 100, 1)...)
+		d.press(t, "#next")
+		d.shows(t, "#keys a", numbers(101, 120, 1)...)
+		d.shows(t, "#rows, #pages :disabled", "101–120", "Next")
+		d.press(t, "#previous")
+		d.shows(t, "#keys a", numbers(51, 100, 1)...)
+	})
+
+	t.Run("an edit shows in its row, on the same page", func(t *testing.T) {
+		d.open(t, "ticket/")
+		d.press(t, "#next")
+		d.press(t, `#keys tr:has([data-key="ticket/=b60"]) td.field`)
+		d.press(t, "#edit")
+		d.fill(t, "#editor textarea", `{"status":"edited"}`)
+		d.press(t, "#save")
+		says(t, d.ctx, "#keys tr:has([aria-current])", "edited")
+	})
+
+	t.Run("numbers keep every digit", func(t *testing.T) {
+		d.open(t, "exact/")
+		d.shows(t, "#keys th.field", "id", "price", "more")
+		d.shows(t, "#keys td.field", slices.Concat(
+			[]string{"9007199254740993", "0.10000000000000000001", `{"n":[1e400,1.50]}`},
+			[]string{"-9223372036854775809", "1.50", "null"},
+			make([]string, 6))...)
+	})
+
+	t.Run("hostile names and values stay text", func(t *testing.T) {
+		d.open(t, "hostile/")
+		d.shows(t, "#keys th.field", markup, "__proto__", `""`, `",}`, "long")
+		d.shows(t, "#keys td:not(.n)", markup, markup, `a\u{202e}b`, `""`, `",}`, strings.Repeat("x", 200)+"…")
+		d.hasNoMarkup(t)
+		inspect(t, d.ctx, "hostile")
+	})
+
+	t.Run("a folder with few documents stays a list", func(t *testing.T) {
+		d.open(t, "plain/")
+		d.shows(t, "#keys th", "name", "size", "expires in", "changed")
+	})
+
+	t.Run("a folder of large values is listed without them", func(t *testing.T) {
+		d.intercept(t, func(_ http.ResponseWriter, r *http.Request) bool {
+			if query := r.URL.Query(); query.Get("prefix") == "large/" && query.Has("include_values") {
+				t.Errorf("the page asks for %s", r.URL)
+			}
+			return false
+		})
+		d.open(t, "large/")
+	})
+}

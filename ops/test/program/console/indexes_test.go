@@ -1,0 +1,38 @@
+package console
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestViewOfIndexes(t *testing.T) {
+	d := newDesk(t, tickets())
+	d.createIndex(t, "ticket/", "status", "opened")
+
+	t.Run("an administrator sees each node's part of an index", func(t *testing.T) {
+		d.visit(t, "indexes")
+		d.shows(t, "#indexes .index td.long", "ticket/ status, opened", "*", "usable")
+		d.shows(t, "#indexes .build :is([data-title=state], [data-title=keys])",
+			slices.Repeat([]string{"built", "120"}, 3)...)
+		says(t, d.ctx, "#indexes .index [data-title=size]", " kB")
+	})
+
+	t.Run("an administrator sees a build and its problems", func(t *testing.T) {
+		d.intercept(t, func(w http.ResponseWriter, r *http.Request) bool {
+			listsIndexes := strings.HasSuffix(r.URL.Path, "/indexes")
+			if listsIndexes {
+				const sizes = `"keys":1200,"crowded_keys":0,"bytes":90000`
+				fmt.Fprintf(w, `{"indexes":[{"tenants":"*","prefix":%s,"fields":[%[1]s],"bytes":180000,"nodes":[
+					{"node_id":"a","done":0.42,%[2]s}, {"node_id":"b","problem":%[1]s,%[2]s}]}]}`, asJSON(markup), sizes)
+			}
+			return listsIndexes
+		})
+		d.visit(t, "indexes")
+		d.shows(t, "#indexes [data-title=state]", "not yet usable", " about 42 %", markup)
+		d.hasNoMarkup(t)
+		inspect(t, d.ctx, "indexes")
+	})
+}
