@@ -143,7 +143,7 @@ func TestAWatchDoesNotChargeTheValuesThatItOmits(t *testing.T) {
 	withScale(t, 1<<20, func(s *scale) {
 		s.store(coord.TypeString, make([]byte, 3<<20), "k")
 		before := s.gate.Limiter().Charged()
-		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(t.Context(), &pb.WatchKeysRequest{
+		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(s.Context(), &pb.WatchKeysRequest{
 			TenantId: cluster.Tenant, IncludeValues: true,
 		})
 		must.Succeed(t, err)
