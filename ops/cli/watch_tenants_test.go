@@ -75,7 +75,7 @@ func TestWatchOfTenantsExplainsMistakes(t *testing.T) {
 	}}).start(t)
 	for line, want := range map[string]string{
 		"watch -tenants *":            "need coordinators of release 0.6.0",
-		"watch -tenants=":             `-tenants is ""`,
+		"watch -tenants=":             "-tenants is empty",
 		"watch -tenants a*b":          `-tenants is "a*b"`,
 		"watch -tenants * -shard 4/4": `-shard is "4/4"`,
 		"watch -tenants * -shard 1":   `-shard is "1"`,
