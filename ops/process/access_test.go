@@ -43,9 +43,9 @@ import (
 )
 
 // rules defines who may call each RPC: callers with the request's tenant,
-// with the role admin, or with the role storage. A new RPC needs
+// with all tenants, with the role admin, or with the role storage. A new RPC needs
 // a row, here and in the server.
-var rules = map[string]struct{ tenant, admin, storage bool }{
+var rules = map[string]struct{ tenant, allTenants, admin, storage bool }{
 	"WriteKeyValue":           {tenant: true},
 	"ReadKeyValue":            {tenant: true},
 	"IncrementKeyValue":       {tenant: true},
@@ -64,6 +64,11 @@ var rules = map[string]struct{ tenant, admin, storage bool }{
 	"Explain":                 {admin: true},
 	"ScanKeys":                {tenant: true},
 	"WatchKeys":               {tenant: true},
+	"WatchTenants":            {allTenants: true},
+	"QueryKeys":               {tenant: true},
+	"CreateIndex":             {admin: true},
+	"DeleteIndex":             {admin: true},
+	"ListIndexes":             {admin: true},
 	"CreateTenant":            {admin: true},
 	"UpdateReplicationFactor": {admin: true},
 	"GetTenant":               {tenant: true, admin: true},
@@ -342,7 +347,8 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		f := d.Fields().Get(i)
 		text := map[protoreflect.Name]string{
 			"tenant_id": ours, "key": "k", "keys": "k", "node_id": "n", "node_ids": "n", "migration_id": "m",
-			"host": "10.0.0.1", "name": "n", "cluster_id": "c", "keyspace": ours,
+			"host": "10.0.0.1", "name": "n", "cluster_id": "c", "keyspace": ours, "tenants": ours,
+			"order_by": "a", "fields": "a",
 		}[f.Name()]
 		switch {
 		case d.Name() == "PlanNodeChangeRequest" && f.Name() == "remove": // one of the two is asked for
@@ -352,7 +358,8 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 			m.Set(d.Fields().ByName("absent"), protoreflect.ValueOfBool(true))
 		case f.Name() == "range", d.Name() == "Comparison" && f.Name() == "fencing_token": // a key instead
 		case f.Name() == "verdicts", f.Name() == "earlier_marks": // none
-		case d.Name() == "PipelineOperation" && f.Name() == "list": // The operation is a write.
+		case d.Name() == "PipelineOperation" && (f.Name() == "list" || f.Name() == "query"): // It is a write.
+		case f.Name() == "resume_tokens", f.Name() == "shard": // none
 		case f.Name() == "snapshot" && f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes([]byte(`{"mark":{"snapshot":1},"ring":[{}]}`)))
 		case f.Name() == "frozen":
@@ -535,6 +542,7 @@ func TestAccessMatrix(t *testing.T) {
 					cancel()
 					reached := e.reached.Load() != before
 					allowed := (rule.storage && token.storage) || (rule.admin && token.admin) ||
+						(rule.allTenants && token.tenants == "*") ||
 						(rule.tenant && (token.tenants == ours || token.tenants == "*"))
 					switch {
 					case !kind.good:

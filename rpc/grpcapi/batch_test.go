@@ -206,7 +206,7 @@ func TestBatchReadWithDefaultLimits(t *testing.T) {
 	}
 	keys[0] = strconv.Itoa(5 << 20)
 	client := pb.NewCoordinatorServiceClient(conn)
-	ctx := testContext(t)
+	ctx := t.Context() // With the race detector, a busy machine needs longer than testContext allows.
 	for rounds := 0; len(keys) > 0; rounds++ {
 		resp, err := client.BatchRead(ctx, &pb.BatchReadRequest{TenantId: "t", Keys: keys})
 		if err != nil {
