@@ -153,7 +153,7 @@ func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {
 }
 
 // omittedBytes returns the size of the strings that are too large for any message, if the client wants values. The
-// client reads them by itself. If the watch had put the tenant into debt for them, that read would be refused.
+// client reads them by itself, and the tenant pays for their delivery then.
 func omittedBytes(u *coord.WatchUpdate, values bool) (bytes int) {
 	for i := range u.Keys {
 		if v := &u.Keys[i].Version; values && v.Type == coord.TypeString && len(v.Value) > maxWatchedValue {

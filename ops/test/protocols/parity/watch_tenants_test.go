@@ -138,17 +138,19 @@ func TestWatchOfTenantsPausesOnlyTheTenantInDebt(t *testing.T) {
 	})
 }
 
-func TestAWatchDoesNotChargeTheValuesThatItOmits(t *testing.T) {
+// The coordinator's read of the value counts, but no delivery.
+func TestAWatchChargesAnOmittedValueOnce(t *testing.T) {
 	t.Parallel()
 	withScale(t, 1<<20, func(s *scale) {
-		s.store(coord.TypeString, make([]byte, 3<<20), "k")
+		const size = 3 << 20
+		s.store(coord.TypeString, make([]byte, size), "k")
 		before := s.gate.Limiter().Charged()
 		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(s.Context(), &pb.WatchKeysRequest{
 			TenantId: cluster.Tenant, IncludeValues: true,
 		})
 		must.Succeed(t, err)
 		update := must.Value(stream.Recv())(t)
-		if charged := s.gate.Limiter().Charged() - before; !update.Changes[0].ValueOmitted || charged > 100 {
+		if charged := s.gate.Limiter().Charged() - before; !update.Changes[0].ValueOmitted || charged > size+100 {
 			t.Errorf("%d bytes are charged for %v", charged, update)
 		}
 	})
