@@ -1,8 +1,10 @@
 """The conversion between an application's values and bytes."""
 
 import json
+import re
 from base64 import b64encode
 from dataclasses import asdict, is_dataclass
+from datetime import date, datetime, timezone
 from decimal import Decimal
 from itertools import cycle
 from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
@@ -12,31 +14,69 @@ from ._errors import InvalidRequest
 T = TypeVar("T")
 
 
-class _HasDecimal(Exception):
-    """The module json cannot write a Decimal as a number without rounding it."""
+class _Rounded(float):
+    """A float that remembers the number which it cannot hold, so that writing it back loses no digit."""
+
+    exact: Decimal
 
 
-def _fields(value: Any) -> object:
-    if isinstance(value, Decimal):
-        raise _HasDecimal
+def to_float(number: str | Decimal) -> float:
+    """Return the nearest float. The default codec stores it as the original number."""
+    nearest = float(number)
+    if repr(nearest) == number or Decimal(repr(nearest)) == Decimal(number):
+        return nearest
+    rounded = _Rounded(nearest)
+    rounded.exact = Decimal(number)
+    return rounded
+
+
+class _NeedsDigits(Exception):
+    """The module json would round a number of the value."""
+
+
+def _convert(value: Any) -> object:
+    """Return what stands in JSON for a value that the module json does not know."""
+    match value:
+        case Decimal():
+            raise _NeedsDigits
+        case datetime() if value.utcoffset() is None:
+            raise ValueError("the time has no zone, want one such as datetime.now(timezone.utc)")
+        case datetime():
+            return value.astimezone(timezone.utc).isoformat()  # RFC 3339 has no offsets with seconds.
+        case date():
+            return value.isoformat()
     if not is_dataclass(type(value)):
         raise TypeError(f"JSON has no {type(value).__name__}")
-    return asdict(value)
+    fields = asdict(value)
+    if _has_rounded(fields):
+        raise _NeedsDigits
+    return fields
 
 
-_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_fields)
+_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_convert)
 
 
 def to_json(value: object) -> bytes:
     try:
         return _JSON.encode(value).encode()
-    except _HasDecimal:
-        return _with_decimals(value).encode()
+    except _NeedsDigits:
+        return _with_digits(value).encode()
 
 
-def _with_decimals(value: Any) -> str:
-    """Return the JSON of a value, in which each Decimal is a number with all its digits."""
+def _has_rounded(value: object) -> bool:
+    """Search a value, because the module json writes any float without asking for its conversion."""
+    if isinstance(value, dict):
+        return any(map(_has_rounded, value.values()))
+    if isinstance(value, (list, tuple)):
+        return any(map(_has_rounded, value))
+    return isinstance(value, _Rounded)
+
+
+def _with_digits(value: Any) -> str:
+    """Return the JSON of a value, in which each number has all its digits."""
     match value:
+        case _Rounded():
+            return str(value.exact)
         case Decimal() if value.is_finite():
             return str(value)
         case Decimal():
@@ -44,19 +84,24 @@ def _with_decimals(value: Any) -> str:
         case dict():
             # The module json converts and checks each name, as it does in any other value.
             names = (_JSON.encode({name: None}).removeprefix("{").removesuffix("null}") for name in value)
-            members = (name + _with_decimals(item) for name, item in zip(names, value.values(), strict=True))
+            members = (name + _with_digits(item) for name, item in zip(names, value.values(), strict=True))
             return "{" + ",".join(members) + "}"
         case list() | tuple():
-            return "[" + ",".join(map(_with_decimals, value)) + "]"
-    return _with_decimals(asdict(value)) if is_dataclass(type(value)) else _JSON.encode(value)
+            return "[" + ",".join(map(_with_digits, value)) + "]"
+    return _with_digits(asdict(value)) if is_dataclass(type(value)) else _JSON.encode(value)
 
 
 class Codec:
-    """Stores strings as UTF-8, and other values, also dataclasses, as JSON. Subclass it for other formats."""
+    """Stores strings as UTF-8, and other values, also dataclasses, as JSON. Subclass it for other formats.
+
+    A Decimal is a number with all its digits. A date, and a datetime with a zone, are text by RFC 3339, in UTC.
+    """
 
     def encode(self, value: Any) -> bytes:
         """Return the bytes to store. A value that is bytes already does not pass through the codec."""
-        return value.encode() if isinstance(value, str) else to_json(value)
+        if isinstance(value, str):
+            return value.encode()
+        return _with_digits(value).encode() if _has_rounded(value) else to_json(value)
 
     def decode(self, data: bytes, kind: type[T]) -> T:
         """Return the result of `Entry.decode`. This codec rebuilds dataclasses, but validates nothing."""
@@ -69,6 +114,10 @@ def _build(kind: Any, value: Any) -> object:
         return None
     if kind is Decimal:
         return Decimal(value)
+    if kind is datetime:
+        return _parse_time(value)
+    if kind is date:
+        return date.fromisoformat(value)
     if isinstance(kind, type) and is_dataclass(kind):
         hints = get_type_hints(kind)
         return kind(**{name: _build(hints.get(name), item) for name, item in value.items()})
@@ -79,10 +128,16 @@ def _build(kind: Any, value: Any) -> object:
     return _build(inner[0], value) if inner[1:] == (type(None),) else _with_floats(value)
 
 
+def _parse_time(text: str) -> datetime:
+    # Python 3.10 reads no "Z", and only fractions of three or six digits. Postgres and Go write others.
+    with_microseconds = re.sub(r"\.\d+", lambda fraction: f"{fraction[0]:0<7.7}", text)
+    return datetime.fromisoformat(with_microseconds.replace("Z", "+00:00"))
+
+
 def _with_floats(value: object) -> object:
     match value:
         case Decimal():
-            return float(value)
+            return to_float(value)
         case dict():
             return {name: _with_floats(item) for name, item in value.items()}
         case list():
@@ -93,7 +148,7 @@ def _with_floats(value: object) -> object:
 def encode(codec: Codec, value: object) -> bytes:
     try:
         return bytes(value if isinstance(value, (bytes, bytearray, memoryview)) else memoryview(codec.encode(value)))
-    except (TypeError, ValueError, RecursionError) as error:
+    except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise InvalidRequest(f"cannot encode the value: {error}") from error
 
 

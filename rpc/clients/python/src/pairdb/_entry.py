@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from ._codec import Codec, T
+from ._codec import Codec, T, to_float
 from ._errors import InvalidRequest
 
 Duration = float | timedelta
@@ -50,10 +50,10 @@ class Entry:
     def json(self, *, parse_float: Callable[[str], Any] | None = None) -> Any:
         """Return the value, parsed as JSON. Integers of any size stay exact.
 
-        Other numbers are rounded to floats, unless you pass `parse_float=Decimal`. Do that before you write back a
-        value that has exact decimals, such as amounts of money.
+        Other numbers are floats. One that had to be rounded keeps its digits if you write it back unchanged, with the
+        default codec. To calculate exactly, as with money, pass `parse_float=Decimal`.
         """
-        return json.loads(self.value, parse_float=parse_float)
+        return json.loads(self.value, parse_float=parse_float or to_float)
 
     def decode(self, kind: builtins.type[T]) -> T:
         """Return the value as an instance of a class, such as a dataclass, by the client's codec."""

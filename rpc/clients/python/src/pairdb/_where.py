@@ -1,15 +1,15 @@
-"""The conditions of a query as JSON. The module json alone would convert keys silently, and knows no times.
+"""The conditions of a query as JSON. The module json alone would convert keys silently.
 
 The coordinator checks the names of fields and operators.
 """
 
 import math
 from collections.abc import Mapping
-from datetime import date, datetime, timezone
+from datetime import date
 from decimal import Decimal
 from typing import Any
 
-from ._codec import to_json
+from ._codec import Codec, to_json
 from ._errors import InvalidRequest
 
 Where = Mapping[str, Any]
@@ -48,20 +48,14 @@ def _values(values: object) -> bytes:
 
 def _value(value: object) -> bytes:
     match value:
-        case str() | int() | None:
+        case str() | int() | date() | None:
             return to_json(value)
         case float() if math.isfinite(value):
-            return to_json(value)
+            return Codec().encode(value)  # A float from `Entry.json` must equal the number that it came from.
         case Decimal() if value.is_finite():
             return to_json(value)
         case float() | Decimal():
             raise ValueError("the number is NaN or infinite, want a finite one")
-        case datetime() if value.utcoffset() is None:
-            raise ValueError("the time has no zone, want one such as datetime.now(timezone.utc)")
-        case datetime():
-            return to_json(value.astimezone(timezone.utc).isoformat())  # RFC 3339 has no offsets with seconds.
-        case date():
-            return to_json(value.isoformat())
     raise ValueError(
         f"the value has the type {type(value).__name__}, want a string, number, bool, None, datetime or date, "
         'as in {"address.city": "Oslo"}, {"tags[]": "go"} or {"status": {"in": ["open", "paid"]}}'

@@ -1,0 +1,88 @@
+"""Exact decimals and times in values."""
+
+from dataclasses import dataclass
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+import pairdb
+
+
+@dataclass
+class Invoice:
+    total: Decimal
+    prices: list[Decimal]
+    weight: float
+    extra: Any
+
+
+def test_update_keeps_other_decimals(pairdb_client: pairdb.Client) -> None:
+    stored = '{"total":123456789012345678.90,"lines":[{"price":19.90,"n\\"ull}":null}],"status":"%s"}'
+    pairdb_client.put("k", stored % "open")
+    pairdb_client.update("k", lambda old: old and old.json(parse_float=Decimal) | {"status": "paid"})
+    entry = pairdb_client.get("k")
+    assert entry
+    assert entry.text == stored % "paid"
+
+
+LONG_NUMBERS = '{"total":123456789012345678.90,"prices":[0.10000000000000000001],"weight":1E+999,"extra":{"a":0.1}}'
+
+
+def test_floats_keep_their_digits_in_an_update(pairdb_client: pairdb.Client) -> None:
+    pairdb_client.put("k", LONG_NUMBERS)
+    stored: Any = pairdb_client.update("k", lambda old: old and old.json())
+    assert stored["total"] + 0.5 == 123456789012345678.90 + 0.5
+    assert type(stored["extra"]["a"]) is float
+
+    pairdb_client.update("k", lambda old: old and old.decode(dict))
+    pairdb_client.update("k", lambda old: old and old.decode(Invoice))
+    entry = pairdb_client.get("k")
+    assert entry
+    assert entry.text == LONG_NUMBERS
+    assert pairdb_client.count("k", {"total": stored["total"]}, scan=True) == 1
+
+
+def test_float_field_keeps_its_digits(pairdb_client: pairdb.Client) -> None:
+    pairdb_client.put("k", '{"total":null,"prices":[],"weight":0.10000000000000000001,"extra":null}')
+    pairdb_client.update("k", lambda old: old and [old.decode(Invoice)])
+    entry = pairdb_client.get("k")
+    assert entry
+    assert '"weight":0.10000000000000000001' in entry.text
+
+
+@dataclass
+class Reminder:
+    sent: datetime | None
+    due: date
+
+
+def test_times_are_stored_as_queries_compare_them(pairdb_client: pairdb.Client) -> None:
+    sent = datetime(2026, 5, 1, 11, tzinfo=timezone(timedelta(hours=2)))
+    pairdb_client.put("k", Reminder(sent, date(2026, 6, 1)))
+    [entry] = pairdb_client.query("k", {"sent": sent, "due": date(2026, 6, 1)}, scan=True)
+    assert entry.json() == {"sent": "2026-05-01T09:00:00+00:00", "due": "2026-06-01"}
+    assert entry.decode(Reminder) == Reminder(sent, date(2026, 6, 1))
+
+
+@pytest.mark.parametrize("text", ["09:00:00.12Z", "11:00:00.120000999+02:00"])
+def test_times_of_other_writers_are_read(text: str) -> None:
+    time = pairdb.Codec().decode(f'"2026-05-01T{text}"'.encode(), datetime)
+    assert time == datetime(2026, 5, 1, 9, 0, 0, 120_000, tzinfo=timezone.utc)
+
+
+def test_dataclass_keeps_decimals(pairdb_client: pairdb.Client) -> None:
+    invoice = Invoice(Decimal("0.10000000000000000001"), [Decimal(2), Decimal("1E+3")], 0.1, {"a": [0.1]})
+    pairdb_client.put("k", invoice)
+    entry = pairdb_client.get("k")
+    assert entry
+    assert repr(entry.decode(Invoice)) == repr(invoice)
+
+
+@pytest.mark.parametrize(
+    "value", [Decimal("NaN"), [Decimal(1), float("inf")], {"a": Decimal(1), (1,): 2}, datetime(2026, 5, 1)]
+)
+def test_value_without_json_is_refused(pairdb_client: pairdb.Client, value: object) -> None:
+    with pytest.raises(pairdb.InvalidRequest, match="cannot encode"):
+        pairdb_client.put("k", value)
