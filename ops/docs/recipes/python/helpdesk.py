@@ -84,6 +84,8 @@ def open_ticket() -> tuple[Json, int]:
     }
 
     def save(tx: pairdb.Transaction) -> None:
+        if tx.get(key):
+            abort(409, "The counter is behind the imported tickets.")
         tx.put(key, ticket)
         add_job(tx, key, delay=app.config["OVERDUE_SECONDS"])
 

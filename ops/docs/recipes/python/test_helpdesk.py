@@ -66,6 +66,11 @@ def listed(browser: FlaskClient, **filters: str) -> list[int]:
     return numbers + listed(browser, **filters | {"cursor": page["cursor"]}) if page["cursor"] else numbers
 
 
+def test_a_new_ticket_overwrites_no_imported_one(client: Client, tenant: str, browser: FlaskClient) -> None:
+    client.for_tenant(tenant).put(make_key("ticket", 1), {"subject": "Imported"})
+    assert browser.post("/tickets", data={"subject": "Printer"}).status_code == 409
+
+
 def test_a_customer_sees_only_its_own_tickets() -> None:
     ada = app.test_client()
     bob = app.test_client()

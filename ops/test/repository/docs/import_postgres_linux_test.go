@@ -75,6 +75,7 @@ func TestRowsOfPostgresArriveUnchanged(t *testing.T) {
 		count("customer-8", `price>12345678901234567890.1234567890123456788`, "1"),
 		count("customer-7", `due="2026-05-01T05:00:00.123456-04:00"`, "1"),
 		count("customer-7", `due<"2026-05-01T12:00:00+02:00"`, "1"),
+		guideStep{commands: "coordinator get -tenant customer-8 last-ticket", want: "9223372036854775807"},
 
 		selectRows(withZone),
 		guideStep{commands: copyTable},
