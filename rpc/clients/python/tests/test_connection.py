@@ -193,3 +193,27 @@ def test_exception_of_a_signal_passes_the_parser(
     monkeypatch.setattr("pairdb._connection._Reader.on_header", interrupt)
     with pytest.raises(raised):
         send(driver, Address(serve(once(SIZED)), False))
+
+
+@pytest.mark.parametrize("transfer", ["send", "recv"])
+def test_time_limit_of_a_signal_reaches_the_caller(
+    serve: Serve, monkeypatch: pytest.MonkeyPatch, transfer: str
+) -> None:
+    """A handler can raise after bytes have moved. A second transfer would leave a response to the next call."""
+    caller = threading.current_thread()
+    limits = [TimeoutError("the task's time is up")]
+    original = getattr(socket.socket, transfer)
+
+    def interrupted(connection: socket.socket, argument: object) -> object:
+        result = original(connection, argument)
+        if limits and threading.current_thread() is caller:
+            raise limits.pop()
+        return result
+
+    server = Repeater(SIZED)
+    with Client(serve(server)) as db:
+        monkeypatch.setattr(socket.socket, transfer, interrupted)
+        with pytest.raises(TimeoutError, match="the task's time is up"):
+            db.get("first", timeout=2)
+        assert db.get("second")
+    assert server.connections == 2

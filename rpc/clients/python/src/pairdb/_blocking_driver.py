@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Any, cast
 
 from ._addresses import TLS, Address
-from ._connection import BadResponse, Connection, serialize
+from ._connection import Connection, is_failure, serialize
 from ._driver import Job, Semaphore, T
 from ._errors import ClientClosed
 from ._http import Request, Response, Stream, exchange_error, sentry_span
@@ -85,7 +85,7 @@ class BlockingDriver:
             response.content = connection.read_all()
         except BaseException as error:
             connection.disconnect()
-            if isinstance(error, OSError | BadResponse):
+            if is_failure(error):
                 raise exchange_error(address, error) from error
             raise
 
@@ -163,8 +163,10 @@ def _stream(address: Address, connection: Connection) -> Stream:
     async def read(due: float) -> bytes:
         try:
             return connection.read_some(due)
-        except (OSError, BadResponse) as error:
-            raise exchange_error(address, error) from error
+        except Exception as error:
+            if is_failure(error):
+                raise exchange_error(address, error) from error
+            raise
 
     return Stream(read, connection.disconnect, connection.interrupt)
 

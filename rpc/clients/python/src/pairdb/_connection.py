@@ -2,17 +2,22 @@
 
 A connection is used again only if it has sent a whole request, and received exactly one whole response. Otherwise
 a later call could take the rest for its own response.
+
+The socket itself never waits. A signal's handler can raise a TimeoutError just after a transfer has succeeded. If the
+socket had timeouts of its own, that would look like one of them, and the bytes would be sent twice.
 """
 
+import errno
 import select
 import socket
+import ssl
 import sys
 from collections.abc import Callable
 from time import monotonic
-from typing import Any
+from typing import TypeGuard
 
 from ._addresses import TLS, Address
-from ._driver import IDLE_SECONDS, T
+from ._driver import IDLE_SECONDS
 from ._errors import ClientClosed, InvalidRequest
 from ._http import POLL_SECONDS, Request, Response, connect_error
 
@@ -23,6 +28,7 @@ except ModuleNotFoundError as error:
 
 _READ_BYTES = 64 << 10
 _MAX_HEADER_BYTES = 64 << 10  # The read that completes the headers may exceed this limit.
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 class BadResponse(Exception):
@@ -132,6 +138,7 @@ class Connection:
             if address.secure:
                 self._socket.settimeout(_left(due))
                 self._socket = tls.context().wrap_socket(self._socket, server_hostname=address.host)
+            self._socket.setblocking(False)
         except OSError as error:
             raise connect_error(address, error) from error
 
@@ -144,10 +151,12 @@ class Connection:
         unsent = memoryview(message)
         try:
             while unsent and not self._reader.head:
-                sent = self._wait(self._send, unsent)
+                sent = self._send(unsent)
                 unsent = unsent[sent:]
-        except OSError:
-            pass  # A proxy may have responded before it refused the rest of the body.
+        except OSError as error:
+            # After a failure, read on: a proxy may have responded before it refused the rest of the body.
+            if not is_failure(error):
+                raise
         self._sent_all = not unsent
 
         while not self._reader.head:
@@ -176,7 +185,7 @@ class Connection:
 
     def reusable(self) -> bool:
         """Report whether the idle connection is still open. Sending on a closed one would put a write in doubt."""
-        return monotonic() - self._used < IDLE_SECONDS and not self._readable()
+        return monotonic() - self._used < IDLE_SECONDS and not self._ready(0)
 
     def interrupt(self) -> None:
         """End another thread's wait. Closing the socket could let that thread read from a reused descriptor."""
@@ -186,40 +195,64 @@ class Connection:
         self._socket.close()
         self._reader.body.clear()  # The reader and its parser form a cycle, which lasts until a garbage collection.
 
-    def _readable(self) -> bool:
-        if not hasattr(select, "poll"):
-            return bool(select.select([self._socket], [], [], 0)[0])
-        poll = select.poll()
-        poll.register(self._socket, select.POLLIN)
-        return bool(poll.poll(0))
-
     def _send(self, data: memoryview) -> int:
+        """Send some bytes, or else wait until that may succeed. Return their number."""
+        timeout = self._next_wait()
         try:
-            return self._socket.send(data)
-        except TimeoutError:
-            if not self._readable():
-                raise
+            if sent := self._socket.send(data):
+                return sent
+        except _WOULD_BLOCK:
+            pass
+
         # A proxy that has responded may leave the rest of the body unread.
-        self._reader.feed(self._socket.recv(_READ_BYTES))
+        if not self._read():
+            self._wait(timeout, writing=True)
         return 0
 
     def _receive(self) -> None:
-        self._reader.feed(self._wait(self._socket.recv, _READ_BYTES))
+        """Parse the next bytes, or else wait until there may be some."""
+        timeout = self._next_wait()
+        if not self._read():
+            self._wait(timeout)
 
-    def _wait(self, transfer: Callable[[Any], T], argument: object) -> T:
-        while (left := self._due - monotonic()) > 0:
-            self._check()
-            if self._interrupted:
-                raise ClientClosed("the client is closed")
-            timeout = min(left, POLL_SECONDS)
-            if timeout != self._socket.gettimeout():
-                self._socket.settimeout(timeout)
-            try:
-                return transfer(argument)
-            except TimeoutError:
-                if self._gives_up and self._gives_up():
-                    break
-        raise TimeoutError
+    def _read(self) -> bool:
+        try:
+            data = self._socket.recv(_READ_BYTES)
+        except _WOULD_BLOCK:
+            return False
+        self._reader.feed(data)
+        return True
+
+    def _next_wait(self) -> float:
+        """Return how long the next wait may last, or raise an exception if the exchange must end."""
+        left = self._due - monotonic()
+        if left <= 0:
+            raise _timeout()
+        self._check()
+        if self._interrupted:
+            raise ClientClosed("the client is closed")
+        return min(left, POLL_SECONDS)
+
+    def _wait(self, timeout: float, *, writing: bool = False) -> None:
+        if not self._ready(timeout, writing=writing) and self._gives_up and self._gives_up():
+            raise _timeout()
+
+    def _ready(self, timeout: float, *, writing: bool = False) -> bool:
+        """Wait until the socket is readable, or with `writing` also until it is writable."""
+        if not hasattr(select, "poll"):
+            return any(select.select([self._socket], [self._socket] if writing else [], [], timeout))
+        poll = select.poll()
+        poll.register(self._socket, select.POLLIN | select.POLLOUT if writing else select.POLLIN)
+        return bool(poll.poll(1000 * timeout))
+
+
+def is_failure(error: BaseException) -> TypeGuard[Exception]:
+    """Tell a connection's failure from an exception that a signal's handler has raised, such as a TimeoutError."""
+    return isinstance(error, BadResponse) or (isinstance(error, OSError) and error.errno is not None)
+
+
+def _timeout() -> TimeoutError:
+    return TimeoutError(errno.ETIMEDOUT, "timed out")
 
 
 def _left(due: float) -> float:
