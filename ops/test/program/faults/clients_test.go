@@ -56,6 +56,7 @@ func (r *round) connect() {
 		s.redisOnce = r.connectRedis(options)
 	}
 	r.client = harness.Endpoint{T: t, GRPC: strings.Join(grpc, ","), CA: c.CA, Token: token}.Client(client.Options{})
+	r.admin = c.Via(strings.Join(grpc, ",")).Client(client.Options{})
 	r.golang = caller{operations: r.client, language: "Go"}
 
 	tokenFile := c.Path("default.token")

@@ -41,10 +41,11 @@ type round struct {
 	servers    []*server
 	conns      []*grpc.ClientConn // to the coordinators
 	client     *client.Client
-	tenants    []string   // with a key "k", and missed by a standby
-	rebuilding sync.Mutex // held while a storage node has no vote
-	shifted    sync.Mutex // held while the clock of a storage node is wrong
-	slowDisks  sync.Mutex // held while all disks are slow
+	admin      *client.Client // admin has a token for all tenants.
+	tenants    []string       // with a key "k", and missed by a standby
+	rebuilding sync.Mutex     // held while a storage node has no vote
+	shifted    sync.Mutex     // held while the clock of a storage node is wrong
+	slowDisks  sync.Mutex     // held while all disks are slow
 
 	golang, python, typescript caller
 	steps                      atomic.Int64 // steps counts the calls of mixed.
@@ -59,6 +60,8 @@ type round struct {
 	ended      time.Time // ended is when the last fault could begin.
 
 	watches   []*faultWatch
+	feed      feed
+	queue     *queue
 	libraries libraries
 	agents    []*agent
 
@@ -175,6 +178,10 @@ func (r *round) run(ctx context.Context) {
 	for _, a := range r.agents {
 		r.load.Run(1, 30*pause, judgedLater(func(_, _ int) { a.work(context.Background()) }))
 	}
+	r.queue = newQueue(r)
+	dueTimes := rand.New(rand.NewPCG(^r.seed, r.seed))
+	r.load.Run(1, 4*pause, judgedLater(func(_, n int) { r.queue.produce(n, dueTimes) }))
+	r.load.Run(1, 8*pause, judgedLater(func(_, _ int) { _, _ = r.queue.consume(context.Background()) }))
 	for i, other := range r.neighbours {
 		rng := rand.New(rand.NewPCG(uint64(i), ^r.seed))
 		r.load.Run(1, 20*pause, judgedLater(func(_, _ int) { other.transfer(rng) }))
@@ -525,6 +532,7 @@ func (r *round) judge() {
 	r.judgeBank()
 	r.judgeRelay()
 	r.judgeQueries()
+	r.queue.judge()
 	r.judgeNeighbours()
 	r.judgeLibraries()
 	if r.counted > 0 {
@@ -552,5 +560,6 @@ func (r *round) judge() {
 	for _, w := range r.watches {
 		harness.Eventually(r.t, time.Minute, func() error { return w.knows(values, r.client) })
 	}
+	r.judgeFeed()
 	harness.Eventually(r.t, time.Minute, func() error { return r.cluster.Converged(keys...) })
 }

@@ -39,6 +39,8 @@ func (r *round) watch() (stop func()) {
 		r.watches = append(r.watches, w)
 		running.Go(func() { w.run(ctx, r.client) })
 	}
+	r.feed.versions = map[string]map[string]string{}
+	running.Go(func() { r.feed.run(ctx, r.admin) })
 	return func() {
 		cancel()
 		running.Wait()
