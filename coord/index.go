@@ -96,7 +96,13 @@ func (x *Index) String() string { return ShellLine(append([]string{x.Prefix}, x.
 
 // Command returns the command line with a verb, create or delete, for the index.
 func (x *Index) Command(verb string) string {
-	return fmt.Sprintf("coordinator index %s -tenants %s %s", verb, ShellLine(string(x.Tenants)), x)
+	words := []string{"coordinator", "index", verb, "-tenants", string(x.Tenants)}
+	// A tenant chooses the names of its fields, and must not thereby give flags to an administrator's command.
+	isFlag := func(word string) bool { return strings.HasPrefix(word, "-") }
+	if isFlag(x.Prefix) || slices.ContainsFunc(x.Fields, isFlag) {
+		words = append(words, "--")
+	}
+	return ShellLine(words...) + " " + x.String()
 }
 
 // ShellLine joins words to a command line, and quotes those that a POSIX shell could change.

@@ -4,6 +4,8 @@ import { invisible, visible } from './dom.js';
 import { isJSON } from './json.js';
 
 const listItem = /\s*("(?:[^"\\]|\\.)*"|[^,]*?)\s*,/gsy;
+// These would be compared as text, and so match the wrong documents without any error.
+const nearTime = /^\d{4}-\d\d-\d\d \d\d:/, nearNumber = /^-?(\.\d+|\d+\.)$/;
 
 // parseCondition returns the condition that somebody has typed, or throws an error that says what to change.
 export function parseCondition(field, operator, typed) {
@@ -19,6 +21,10 @@ function parseValue(name, typed, mustBeText) {
   if (!typed) throw new Error(`A value for ${name} is missing. For empty text, type "".`);
   if (typed[0] === '"' && !isJSON(typed)) {
     throw new Error(`The quotes in the value for ${name} do not match. Within quotes, type \\" for " and \\\\ for \\.`);
+  }
+  if (!mustBeText && (nearTime.test(typed) || nearNumber.test(typed))) {
+    const example = nearTime.test(typed) ? 'a time as 2026-05-01T12:00:00Z' : 'a number as 0.5';
+    throw new Error(`For ${name}, type ${example}. If you mean text, put it in quotes.`);
   }
   const isLiteral = !mustBeText && !/^[{[]/.test(typed) && isJSON(typed);
   const json = typed[0] === '"' || isLiteral ? typed : JSON.stringify(typed);

@@ -12,6 +12,7 @@ let place, filtering;
 // browse lists a place, and offers a filter for it.
 export function browse(next) {
   const keepsBar = place?.id === next.id;
+  if (place?.tenant !== next.tenant) endListing(); // The path names the new tenant at once.
   place = next;
   form.hidden ||= !keepsBar;
   form.reset();

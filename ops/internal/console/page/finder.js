@@ -67,6 +67,13 @@ async function interpret(state, name) {
   return { text, stored: visible(prefix), isKey, others: others.map((other) => visible(other.prefix)) };
 }
 
+// leaveTenant goes to the top of a state's tenant, and keeps the typed names. Otherwise a key of the previous tenant
+// would stay open, and could be changed, below the name of this one.
+function leaveTenant(state, replace) {
+  typed = Object.fromEntries(nameFields.map((name) => [name, { text: state[name], stored: '' }]));
+  go(link('data', { ...state, prefix: '', start: '', end: '' }), replace);
+}
+
 // search lists what the form asks for. With opens, it also opens a key that has exactly the typed name.
 async function search({ replace, opens }) {
   cancelSearch();
@@ -76,6 +83,7 @@ async function search({ replace, opens }) {
   if (state !== searching) return;
   onSearch();
   if (meanings instanceof Error) {
+    if (state.tenant !== at.tenant) leaveTenant(state, replace);
     showNoPlace(meanings.message);
     return;
   }

@@ -84,8 +84,9 @@ function draw() {
   if (hadFocus) ($('progress').querySelector('button:not([hidden])') ?? $('find')).focus();
 }
 
-function describe({ question, index, total: { matches, visited, ended } }, running) {
-  const found = element('b', {}, counted(matches, 'match', 'matches') + (ended ? '' : ' so far'));
+function describe({ question, index, page, total: { matches, visited, ended } }, running) {
+  const known = ended ? matches : Math.max(matches, page.entries.length); // The count can lag behind the page.
+  const found = element('b', {}, counted(known, 'match', 'matches') + (ended ? '' : ' so far'));
   const way = question.scan ? `scanned ${counted(visited, 'key', 'keys')}` : index && `by the index ${visible(index)}`;
   return [found, ...[way, !ended && !running && 'paused'].filter(Boolean).map((fact) => ` · ${fact}`)];
 }

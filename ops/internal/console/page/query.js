@@ -49,10 +49,12 @@ export class Query {
   }
 
   async #fillPage(signal) {
-    const { page, total } = this;
-    const response = await this.#ask(page, { include_values: true, limit: pageSize - page.entries.length }, signal);
-    // A count that has got exactly this far need not read the same keys again.
-    if (!total.ended && total.token === page.token) advance(total, response);
+    const { page, total } = this, limit = pageSize - page.entries.length;
+    const response = await this.#ask(page, { include_values: true, limit }, signal);
+    // A count that has got exactly this far need not read the same keys again. But a full page of a scan has visited
+    // keys beyond its token, which would be counted twice.
+    const hasReadAhead = this.question.scan && response.count >= limit && !!response.next_page_token;
+    if (!total.ended && total.token === page.token && !hasReadAhead) advance(total, response);
     advance(page, response);
     page.entries.push(...withFields(response));
     return response;

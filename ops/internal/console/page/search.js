@@ -1,7 +1,7 @@
 // Finds out which stored names a spelling means, by looking at the keys that exist.
 // probe(prefix) returns the first name with a prefix, undefined if there is none, or '' if it cannot tell.
 import { encodePart } from './parts.js';
-import { cutSegment, integerOrTime, readings } from './spelling.js';
+import { cutSegment, integersAndTimes, readings } from './spelling.js';
 
 const maxProbes = 40;
 
@@ -44,10 +44,16 @@ function distance(prefix, first) {
   return first ? 1 : 2;
 }
 
-// findBound returns the stored form of a range's bound. That key need not exist, so its last part is taken for an
-// integer or a time if its folder has such parts.
+// findBound returns the stored form of a range's bound, which need not exist. Its first part that is no folder decides
+// where it sorts. That part is taken for an integer or a time if its folder has such parts.
 export async function findBound(spelling, probe) {
   const [{ prefix }] = await findPrefixes(spelling, probe);
-  const folder = prefix.slice(0, prefix.lastIndexOf('/') + 1), part = integerOrTime(prefix.slice(folder.length));
-  return part && await probe(folder + part[0]) ? folder + part : prefix;
+  const rest = prefix.split('/');
+  let folder = '';
+  while (rest.length > 1 && await probe(`${folder}${rest[0]}/`) !== undefined) folder += `${rest.shift()}/`;
+
+  for (const part of integersAndTimes(rest[0], rest.length === 1)) {
+    if (await probe(folder + part[0])) return folder + [part, ...rest.slice(1)].join('/');
+  }
+  return prefix;
 }

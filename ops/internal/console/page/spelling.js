@@ -6,7 +6,7 @@ import { decodePart, encodePart } from './parts.js';
 const quoted = String.raw`"(?:[^"]|"")*"`;
 const firstSegment = new RegExp(String.raw`^(${quoted}|\{${quoted}\}|[^/]*)(?:/(.*))?$`, 's');
 const wholeTime = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(:\d\d(?:\.\d{1,3})?)?0* ?(Z|UTC|[+-]\d\d(?::\d\d)?)?)?$/;
-const beginningOfTime = /^\d{4}-[\d-]*(?:[T ][\d:.]*)?$/;
+const beginningOfTime = /^\d{4}(?:-[\d-]*(?:[T ][\d:.]*)?)?$/;
 
 // Text that needs escapes is quoted as in SQL. Otherwise it could pass for several parts, a tag, or nothing.
 const spellText = (text) => (encodePart({ text }) === text ? text : `"${text.replaceAll('"', '""')}"`);
@@ -43,14 +43,22 @@ export function integerOrTime(spelling) {
   return encodePart({ time: new Date(`${day}T${minute}${second}${offset}`) });
 }
 
+// integersAndTimes returns the stored forms of the integer and the time that a spelled segment may mean.
+// If the segment is open at its end, a year, a day or an hour means all its times.
+export function integersAndTimes(spelling, open) {
+  const part = integerOrTime(spelling);
+  if (!open || !beginningOfTime.test(spelling)) return part ? [part] : [];
+  const period = `@${spelling.replace(' ', 'T')}`;
+  return part?.startsWith('=') ? [part, period] : [period];
+}
+
 // readings returns the stored forms that a spelled segment may mean, and first the segment itself.
-// If the segment is open at its end, a day or an hour means all its times.
 export function readings(spelling, open) {
   if (!spelling) return [spelling];
-  const isTag = /^\{.*\}$/s.test(spelling), isPeriod = open && beginningOfTime.test(spelling);
+  const isTag = /^\{.*\}$/s.test(spelling);
   const all = [
     spelling,
-    isPeriod ? `@${spelling.replace(' ', 'T')}` : integerOrTime(spelling),
+    ...integersAndTimes(spelling, open),
     isTag && encodePart({ tag: unquote(spelling.slice(1, -1)) }),
     encodePart({ text: unquote(spelling) }),
     encodePart({ text: spelling }),

@@ -12,6 +12,7 @@ let shown = {};
 let opened, sending;
 
 function setMode(mode) {
+  $('confirm').close(); // The question was about what the card showed before.
   $('value-card').hidden = !mode;
   $('viewer').hidden = mode !== 'view';
   editor.hidden = mode !== 'edit';
@@ -164,7 +165,8 @@ $('value-card').addEventListener('keydown', (event) => {
   if (event.key === 'Enter' && (event.ctrlKey || event.metaKey) && !editor.hidden) editor.requestSubmit();
 });
 $('edit').addEventListener('click', edit);
-$('copy-key').addEventListener('click', () => copy(shown.key, $('stored-key')));
+// A terminal obeys pasted control characters, so the clipboard gets their escapes.
+$('copy-key').addEventListener('click', () => copy(visible(shown.key), $('stored-key')));
 $('reload').addEventListener('click', load);
 $('close').addEventListener('click', () => close());
 $('cancel').addEventListener('click', () => (shown.version ? load() : close()));
@@ -175,4 +177,4 @@ $('delete').addEventListener('click', () => {
 });
 $('confirmed').addEventListener('click', () => change('DELETE', { key: shown.key }));
 $('notice').addEventListener('animationend', (event) => event.target.remove());
-addEventListener('hashchange', () => $('confirm').close()); // The question was about another key.
+addEventListener('hashchange', () => $('confirm').close()); // Another view would lie behind the question.

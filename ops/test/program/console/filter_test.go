@@ -123,6 +123,12 @@ func TestFilterBar(t *testing.T) {
 		d.commandFinds(t)
 	})
 
+	t.Run("a field's name becomes no flag of the advised command", func(t *testing.T) {
+		d.open(t, "item/")
+		d.filter(t, condition{"-h", "=", "1"})
+		d.shows(t, "#index-advice code", "coordinator index create -tenants shop -- item/ -h")
+	})
+
 	t.Run("values mean the same here and in a shell", func(t *testing.T) {
 		for _, c := range []struct {
 			folder string
@@ -168,6 +174,8 @@ func TestFilterBar(t *testing.T) {
 			"do not match":             {{"status", "=", `"open`}},
 			"is malformed":             {{"a..b", "=", "1"}},
 			"time without a zone":      {{"opened", ">", "2026-05-01T12:00"}},
+			"type a time as":           {{"opened", ">", "2026-05-01 12:00:00 UTC"}},
+			"type a number as":         {{"priority", ">", ".5"}},
 			"twice":                    {open, {"status", "=", "closed"}},
 		} {
 			d.open(t, "ticket/")

@@ -23,6 +23,7 @@ func TestKeysByTheirParts(t *testing.T) {
 		"ticket/=a9", "ticket/=b16", "ticket/=b17", "ticket/=c160", "ticket/160.pdf", "twin/7", "twin/=a7",
 		"user/=a7/note/=-y57", "city/Biel/=a1", "city/Biel~2FBienne", "city/a~00b",
 		"day/@2026-03-01T12:00:00.000Z", "day/@2026-03-01T23:30:00.010Z", "day/@2026-03-02T00:00:00.000Z",
+		"user/=b11/name", "user/=b25/name", "line/a\nb",
 	} {
 		values[key] = "value of " + key
 	}
@@ -118,6 +119,47 @@ func TestKeysByTheirParts(t *testing.T) {
 		d.fill(t, "#browse [name=start]", "ticket/10")
 		d.fill(t, "#browse [name=end]", "ticket/100")
 		d.shows(t, "#keys a", "16", "17")
+	})
+
+	t.Run("a range takes a part that no key has, also before the last part", func(t *testing.T) {
+		d.open(t, "user/")
+		d.fill(t, "#browse [name=start]", "user/10/")
+		d.fill(t, "#browse [name=end]", "user/20/name")
+		d.shows(t, "#keys a", "11/")
+	})
+
+	t.Run("a range takes a year and a month without keys", func(t *testing.T) {
+		d.open(t, "day/")
+		d.fill(t, "#browse [name=start]", "day/2026-04")
+		d.shows(t, "#browse-empty", "No keys match.")
+		d.fill(t, "#browse [name=start]", "day/2026-03-02")
+		d.fill(t, "#browse [name=end]", "day/2027")
+		d.shows(t, "#keys a", "2026-03-02 00:00:00 UTC")
+	})
+
+	t.Run("the clipboard gets no control characters", func(t *testing.T) {
+		d.open(t, "line/")
+		d.press(t, "#keys a")
+		d.copies(t, "#copy-key", `line/a\x0ab`)
+	})
+
+	t.Run("a search that opens another key withdraws the question about a deletion", func(t *testing.T) {
+		d.open(t, "")
+		d.search(t, "ticket/16")
+		d.press(t, "#delete")
+		d.shows(t, "#doomed", "ticket/16 (ticket/=b16)")
+		d.search(t, "ticket/17") // A person would have begun this search before the question.
+		d.shows(t, "#doomed, #value", "value of ticket/=b17")
+	})
+
+	t.Run("a search that fails in another tenant closes the key", func(t *testing.T) {
+		d.open(t, "")
+		d.search(t, "ticket/16")
+		d.shows(t, "#value", "value of ticket/=b16")
+		d.fill(t, "#browse [name=tenant]", "shopp")
+		d.shows(t, "#path a, #value, #keys a", "shopp")
+		d.fill(t, "#browse [name=tenant]", "shop")
+		d.shows(t, "#keys a", "16")
 	})
 
 	t.Run("a new key may be made of parts", func(t *testing.T) {

@@ -40,7 +40,7 @@ func TestScansCanBeStopped(t *testing.T) {
 		d.awaitClosed(t, abandoned)
 		says(t, d.ctx, "#count", "paused")
 		d.press(t, "#continue")
-		says(t, d.ctx, "#count", "120 matches · scanned")
+		says(t, d.ctx, "#count", "120 matches · scanned 120 keys")
 		d.shows(t, "#keys a", numbers(1, 50, 1)...)
 	})
 
