@@ -139,10 +139,7 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 		}
 		issued.Role = held
 		issued.Renewed = true
-		names = slices.Concat(names, old.Leaf.DNSNames)
-		for _, ip := range old.Leaf.IPAddresses {
-			names = append(names, ip.String())
-		}
+		names = slices.Concat(names, namesOf(old.Leaf))
 	}
 	usage := []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}
 	public := []string{caFile}
@@ -174,6 +171,26 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 		}
 	}
 	return issued, nil
+}
+
+// HostNames returns the names for which the host's certificate in dir was issued, without those that every host has.
+// It returns none if that certificate cannot be read.
+func HostNames(dir string) []string {
+	pair, _, err := readPair(filepath.Join(dir, HostRole+".pem"), filepath.Join(dir, HostRole+"-key.pem"))
+	if err != nil {
+		return nil
+	}
+	return slices.DeleteFunc(namesOf(pair.Leaf), func(name string) bool {
+		return name == CoordinatorName || slices.Contains(loopback(), name)
+	})
+}
+
+func namesOf(certificate *x509.Certificate) []string {
+	names := slices.Clone(certificate.DNSNames)
+	for _, ip := range certificate.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return names
 }
 
 func loopback() []string { return []string{"localhost", "127.0.0.1", "::1"} }

@@ -124,8 +124,7 @@ func (f *folder) filesInUse() (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	words := regexp.MustCompile(`[\w.@+-]+`).FindAllString(
-		comment.ReplaceAllString(f.config.text+"\n"+f.unit, ""), -1)
+	words := f.words()
 	for _, entry := range entries {
 		name := entry.Name()
 		used := name == unitFile || slices.Contains(words, name)
@@ -136,6 +135,23 @@ func (f *folder) filesInUse() (names []string, err error) {
 		}
 	}
 	return names, nil
+}
+
+// subfoldersInUse returns the folders that the unit or the configuration names, apart from a trial's data.
+func (f *folder) subfoldersInUse() (names []string) {
+	entries, _ := os.ReadDir(f.dir) // copyTo reports a folder that cannot be read.
+	words := f.words()
+	for _, entry := range entries {
+		if entry.IsDir() && entry.Name() != "data" && slices.Contains(words, entry.Name()) {
+			names = append(names, entry.Name())
+		}
+	}
+	return names
+}
+
+// words returns all that may be the name of a file in the unit or the configuration.
+func (f *folder) words() []string {
+	return regexp.MustCompile(`[\w.@+-]+`).FindAllString(comment.ReplaceAllString(f.config.text+"\n"+f.unit, ""), -1)
 }
 
 // adaptUnit returns a unit, or its variables, for the host of another storage node.

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/pairdb/coordinator/ops/internal/certs"
 )
 
 // replacedDir gets the folders of replaced hosts, as OLD-by-NEW. They cannot stay in hostsDir, over which operators
@@ -133,6 +135,13 @@ func (r *Replacement) certifyHost() error {
 	if r.exists {
 		return nil
 	}
+	// Another name may belong to the old machine alone, so only the operator can pass it on.
+	names := certs.HostNames(r.old.dir)
+	if names = slices.DeleteFunc(names, func(name string) bool { return sameHost(name, r.old.host) }); len(names) > 0 {
+		r.warnings = append(r.warnings, fmt.Sprintf("the certificate of %s also had the names %s; if the new host "+
+			"needs them, run: coordinator certs -authority %s %s,%[2]s",
+			r.old.host, strings.Join(names, ","), authorityDir, r.host))
+	}
 	return r.certify(r.host)
 }
 
@@ -160,6 +169,11 @@ func (r *Replacement) writeFolder() (err error) {
 		r.warnings = append(r.warnings, fmt.Sprintf("%s had the address %s, and now has %s; if the hosts need "+
 			"another, put it into each %s, and into the certificate: coordinator certs -authority %s %s,ADDRESS",
 			was.id, was.address(), r.node.address(), configurationFile, authorityDir, r.host))
+	}
+
+	for _, name := range r.old.subfoldersInUse() {
+		r.warnings = append(r.warnings, fmt.Sprintf("the settings name the folder %s, which was not copied; "+
+			"copy what the new host needs from %s", name, filepath.Join(r.retired, name)))
 	}
 
 	model := *r.old

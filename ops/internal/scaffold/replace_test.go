@@ -11,6 +11,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/pairdb/coordinator/ops/cli"
+	"github.com/pairdb/coordinator/ops/internal/certs"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
@@ -86,6 +87,17 @@ func TestReplaceKeepsEdits(t *testing.T) {
 	expectText(t, "pairdb.env", "'a:50051,c:6000'", "'https://balancer'", "'https://a:9090'")
 	expectNoChange(t, cli.ExitDone, "warning: pairdb.env has no COORDINATOR_HTTP_ADDR", "b", "c")
 	expectNoChange(t, cli.ExitDone, "health -ops https://c:9191;", "b", "c")
+}
+
+func TestReplaceNamesWhatItLeavesBehind(t *testing.T) {
+	found(t, "a", "b")
+	authority := must.Value(certs.OpenAuthority("authority", "hosts"))(t)
+	must.Value(authority.Issue("hosts", []string{"a", "db.example.com"}, certs.HostRole, certs.Year))(t)
+	expectReplace(t, cli.ExitDone, "run: coordinator certs -authority authority c,db.example.com\n", "a", "c")
+
+	must.Succeed(t, os.Mkdir("hosts/b/secrets", 0o700))
+	edit(t, "hosts/b/pairdb.hcl", `"postgres.password"`, `"secrets/postgres.password"`)
+	expectReplace(t, cli.ExitDone, "copy what the new host needs from replaced/b-by-d/secrets", "b", "d")
 }
 
 func TestReplaceCompletesAnInterruptedCall(t *testing.T) {
