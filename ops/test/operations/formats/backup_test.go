@@ -25,6 +25,9 @@ func TestBackupsAreRestored(t *testing.T) {
 		wantEntries(t, dev.Dial(), inFullBackup)
 		run(t, dev, "restore", full, filepath.Join(release, incrementalBackup))
 		wantEntries(t, dev.Dial(), inIncrementalBackup)
+		if hasVersion6(release) {
+			wantIndex(t, dev)
+		}
 	})
 }
 

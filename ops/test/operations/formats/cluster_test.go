@@ -60,6 +60,9 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if hasVersion5(release) {
 			wantVersion5(t, client)
 		}
+		if hasVersion6(release) {
+			wantIndex(t, coordinator)
+		}
 		if filepath.Base(release) != firstRelease {
 			got := must.Value(client.Transact(t.Context(), transactOnce()))(t)
 			if !got.IsDuplicate || string(got.Results[1].Value) != "5" {

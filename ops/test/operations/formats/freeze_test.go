@@ -75,6 +75,7 @@ func (r *recording) record(backups string) {
 	keyspace := r.createTenant()
 	r.write(inFullBackup)
 	r.writeOthers()
+	r.recordIndex()
 	revocation := &pb.RevokeTokensRequest{Subject: revokedSubject}
 	r.observed.RevokedBefore = must.Value(r.client.RevokeTokens(r.Context(), revocation))(r.T).IssuedBefore
 

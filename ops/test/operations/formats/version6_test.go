@@ -1,0 +1,51 @@
+package formats
+
+import (
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/rpc/client"
+)
+
+// hasVersion6 reports whether the cluster in a release's directory has at least cluster version 6.
+func hasVersion6(release string) bool {
+	return hasVersion5(release) && filepath.Base(release) != "0.5.0"
+}
+
+// From version 6 on, all tenants have an index of the keys with this prefix, on the fields "state" and "rank".
+const indexedPrefix = "indexed/"
+
+// document is a JSON value of an indexed key.
+type document struct{ key, value string }
+
+// documents are in the order in which they were written. The first two are older than the index.
+func documents() []document {
+	return []document{
+		{"text", `{"state": "open", "rank": "high"}`},
+		{"moved", `{"state": "open", "rank": 1}`},
+		{"fraction", `{"state": "open", "rank": 2.5}`},
+		{"negative", `{"state": "open", "rank": -3}`},
+		{"large", `{"state": "open", "rank": 9007199254740993}`},
+		{"moved", `{"state": "closed", "rank": 1}`},
+	}
+}
+
+// wantIndex checks that the index is there without a new declaration, and that its entries have their order.
+func wantIndex(t *testing.T, coordinator *harness.Process) {
+	db := coordinator.Client(client.Options{Tenant: tenant})
+	for state, want := range map[string][]string{
+		"open":   {"negative", "fraction", "large", "text"},
+		"closed": {"moved"},
+	} {
+		q := client.Query{Prefix: indexedPrefix, Where: client.Where{"state": state}, OrderBy: []string{"rank"}}
+		page, _, err := db.QueryPage(t.Context(), q, "")
+		must.Succeed(t, err)
+		named := func(e client.Entry, name string) bool { return e.Key == indexedPrefix+name }
+		if !slices.EqualFunc(page, want, named) {
+			t.Errorf("the %s documents are %v, want %q", state, page, want)
+		}
+	}
+}
