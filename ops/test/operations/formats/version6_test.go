@@ -40,7 +40,9 @@ func wantIndex(t *testing.T, coordinator *harness.Process) {
 		"open":   {"negative", "fraction", "large", "text"},
 		"closed": {"moved"},
 	} {
-		q := client.Query{Prefix: indexedPrefix, Where: client.Where{"state": state}, OrderBy: []string{"rank"}}
+		q := client.Query{
+			Prefix: indexedPrefix, Where: client.Where{"state": state}, OrderBy: []string{"rank"}, Limit: 10,
+		}
 		page, _, err := db.QueryPage(t.Context(), q, "")
 		must.Succeed(t, err)
 		named := func(e client.Entry, name string) bool { return e.Key == indexedPrefix+name }
