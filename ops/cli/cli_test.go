@@ -235,6 +235,25 @@ func (o outcome) expect(t *testing.T, code int, out, stderr string) {
 	}
 }
 
+// shortReader is a pipe whose reader stops after the first write.
+type shortReader struct{ first string }
+
+func (r *shortReader) Write(text []byte) (int, error) {
+	if r.first != "" {
+		return 0, io.ErrClosedPipe
+	}
+	r.first = string(text)
+	return len(text), nil
+}
+
+func TestHelpIsOneWrite(t *testing.T) {
+	var pipe shortReader
+	Run(t.Context(), []string{"help"}, Env{Stdout: &pipe, Stderr: io.Discard})
+	if want := run(t, "", "", "help").out; pipe.first != want {
+		t.Errorf("the first write is %q, want %q", pipe.first, want)
+	}
+}
+
 func failure(code codes.Code, reason, outcome, message string) error {
 	info := &errdetails.ErrorInfo{Reason: reason, Domain: "pairdb"}
 	if outcome != "" {

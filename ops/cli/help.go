@@ -33,7 +33,8 @@ func printHelp(w io.Writer, _ string, data any) {
 	if !ok {
 		return
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	var page bytes.Buffer
+	t := tabwriter.NewWriter(&page, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "Usage: %s\n\n%s.\n", usageLine(c), c.Usage)
 	if c.Description != "" {
 		fmt.Fprintf(t, "\n%s\n", strings.TrimSpace(c.Description))
@@ -60,7 +61,10 @@ func printHelp(w io.Writer, _ string, data any) {
 	if len(c.VisibleCommands()) > 0 {
 		fmt.Fprintf(t, "\n%s COMMAND -h describes a command.\n", c.FullName())
 	}
-	_ = t.Flush() // A failure to print the help cannot be reported either.
+	_ = t.Flush() // A buffer takes all.
+
+	// After one write, a reader that stops early, such as `grep -q`, cannot end the program with SIGPIPE.
+	_, _ = page.WriteTo(w) // A failure to print the help cannot be reported either.
 }
 
 // completionTimeout is how long a completion waits for a coordinator.
