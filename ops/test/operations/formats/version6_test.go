@@ -18,21 +18,6 @@ func hasVersion6(release string) bool {
 // From version 6 on, all tenants have an index of the keys with this prefix, on the fields "state" and "rank".
 const indexedPrefix = "indexed/"
 
-// document is a JSON value of an indexed key.
-type document struct{ key, value string }
-
-// documents are in the order in which they were written. The first two are older than the index.
-func documents() []document {
-	return []document{
-		{"text", `{"state": "open", "rank": "high"}`},
-		{"moved", `{"state": "open", "rank": 1}`},
-		{"fraction", `{"state": "open", "rank": 2.5}`},
-		{"negative", `{"state": "open", "rank": -3}`},
-		{"large", `{"state": "open", "rank": 9007199254740993}`},
-		{"moved", `{"state": "closed", "rank": 1}`},
-	}
-}
-
 // wantIndex checks that the index is there without a new declaration, and that its entries have their order.
 func wantIndex(t *testing.T, coordinator *harness.Process) {
 	db := coordinator.Client(client.Options{Tenant: tenant})
