@@ -137,7 +137,8 @@ func (r *Replacement) certifyHost() error {
 	}
 	// Another name may belong to the old machine alone, so only the operator can pass it on.
 	names := certs.HostNames(r.old.dir)
-	if names = slices.DeleteFunc(names, func(name string) bool { return sameHost(name, r.old.host) }); len(names) > 0 {
+	names = slices.DeleteFunc(names, func(name string) bool { return sameHost(name, r.old.host) })
+	if len(names) > 0 {
 		r.warnings = append(r.warnings, fmt.Sprintf("the certificate of %s also had the names %s; if the new host "+
 			"needs them, run: coordinator certs -authority %s %s,%[2]s",
 			r.old.host, strings.Join(names, ","), authorityDir, r.host))
