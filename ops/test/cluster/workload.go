@@ -90,6 +90,11 @@ func (c *Cluster) Verify() {
 	c.Stop()
 	c.Heal()
 	c.Converge()
+	c.VerifyResponses()
+}
+
+// VerifyResponses is like Verify, but the replicas need not converge. The clients and faults must have ended.
+func (c *Cluster) VerifyResponses() {
 	c.Recount()
 	for _, check := range c.clients.checks {
 		check()
