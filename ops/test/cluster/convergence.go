@@ -23,7 +23,15 @@ func (c *Cluster) Converge() {
 			return fmt.Errorf("hints or dirty ranges are left: %+v", backlogs)
 		}
 		c.Refresh()
-		return c.diverged()
+		return c.checkCopies(converged)
+	})
+}
+
+// awaitCleanup waits until no node keeps a copy of a key of which it is no replica.
+func (c *Cluster) awaitCleanup() {
+	c.Eventually("the former replicas drop their copies", func() error {
+		c.Refresh()
+		return c.checkCopies(onlyOnReplicas)
 	})
 }
 
@@ -36,15 +44,33 @@ func migrating(t *coord.Topology) error {
 	return nil
 }
 
-func (c *Cluster) diverged() error {
-	copies := map[coord.Position]map[string]coord.Ballot{}
+// keyCopies has the ballot of each copy of one key, by the node that holds it.
+type keyCopies map[string]coord.Ballot
+
+func converged(replicas []string, held keyCopies) bool {
+	versions := slices.Compact(slices.Collect(maps.Values(held)))
+	return len(versions) == 1 && len(held) == len(replicas) && onlyOnReplicas(replicas, held)
+}
+
+func onlyOnReplicas(replicas []string, held keyCopies) bool {
+	for node := range held {
+		if !slices.Contains(replicas, node) {
+			return false
+		}
+	}
+	return true
+}
+
+// checkCopies returns an error for the first key whose copies are not as expected.
+func (c *Cluster) checkCopies(expected func(replicas []string, held keyCopies) bool) error {
+	copies := map[coord.Position]keyCopies{}
 	for _, n := range c.Members() {
 		for _, item := range n.Contents() {
 			if coord.IsStampedKey(item.Position.Key) {
 				continue // Nothing repairs a stamped key.
 			}
 			if copies[item.Position] == nil {
-				copies[item.Position] = map[string]coord.Ballot{}
+				copies[item.Position] = keyCopies{}
 			}
 			copies[item.Position][n.ID] = item.Head.Ballot()
 		}
@@ -54,14 +80,12 @@ func (c *Cluster) diverged() error {
 		if err != nil {
 			return fmt.Errorf("key %q of keyspace %q: %w", key.Key, key.Keyspace, err)
 		}
-		var owners []string
+		var replicas []string
 		for _, r := range placement.Replicas {
-			owners = append(owners, r.Node.ID)
+			replicas = append(replicas, r.Node.ID)
 		}
-		slices.Sort(owners)
-		versions := slices.Compact(slices.Collect(maps.Values(held)))
-		if len(versions) > 1 || !slices.Equal(owners, slices.Sorted(maps.Keys(held))) {
-			return fmt.Errorf("key %q belongs on %v, and its copies are %v", key.Key, owners, held)
+		if !expected(replicas, held) {
+			return fmt.Errorf("key %q belongs on %v, and its copies are %v", key.Key, replicas, held)
 		}
 	}
 	return nil

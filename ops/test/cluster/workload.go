@@ -90,12 +90,21 @@ func (c *Cluster) Verify() {
 	c.Stop()
 	c.Heal()
 	c.Converge()
-	c.VerifyResponses()
+	c.Recount()
+	c.verifyResponses()
 }
 
-// VerifyResponses is like Verify, but the replicas need not converge. The clients and faults must have ended.
-func (c *Cluster) VerifyResponses() {
+// VerifyWithoutHealing is like Verify, for a cluster without hints and anti-entropy. A replica may stay stale there,
+// but a former replica must still drop its copies.
+func (c *Cluster) VerifyWithoutHealing() {
+	c.Stop()
+	c.Heal()
+	c.awaitCleanup()
 	c.Recount()
+	c.verifyResponses()
+}
+
+func (c *Cluster) verifyResponses() {
 	for _, check := range c.clients.checks {
 		check()
 	}
