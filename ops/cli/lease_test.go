@@ -85,7 +85,7 @@ func TestLeaseRunStopsTheCommand(t *testing.T) {
 		return nil, held
 	}}).start(t)
 	// On a busy machine, the lease may also be lost because the renewal is late.
-	if o := run(t, addr, "", "lease", "run", "-ttl", "300ms", "n", "--", "sleep", "60"); o.code != 4 ||
+	if o := run(t, addr, "", "lease", "run", "-ttl", "3s", "n", "--", "sleep", "60"); o.code != 4 ||
 		!strings.HasPrefix(o.stderr, "error: the lease n was lost, and sleep was stopped: ") {
 		t.Errorf("%+v", o)
 	}
@@ -137,7 +137,7 @@ func TestLeaseRunEndsAlthoughItsOutputIsStalled(t *testing.T) {
 	defer close(output)
 
 	ended := make(chan int, 1)
-	words := []string{"lease", "run", "-addr", addr, "-ttl", "300ms", "n", "--", "sleep", "600"}
+	words := []string{"lease", "run", "-addr", addr, "-ttl", "3s", "n", "--", "sleep", "600"}
 	go func() {
 		ended <- Run(t.Context(), words, Env{Stdin: strings.NewReader(""), Stdout: output, Stderr: output})
 	}()

@@ -113,7 +113,7 @@ func (l *Lease) await(ctx context.Context, req *LeaseRequest) (leaseCall, *Error
 		}
 		acquired, err := l.send(ctx, request)
 		l.client.acquisitions.waits.Add(-1)
-		if err == nil && req.Wait && momentOf(acquired.sent.Add(l.usable)).left() <= 0 {
+		if err == nil && momentOf(acquired.sent.Add(l.usable)).left() <= 0 {
 			err = timedOut(true, true, nil) // The response came so late that another holder may have the lease by now.
 		}
 		l.doubted = l.doubted || (err != nil && err.Outcome == InDoubt)

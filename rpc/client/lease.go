@@ -68,7 +68,8 @@ type Lease struct {
 	failure *Error // failure is the error of the last renewal, or nil.
 }
 
-// Lease acquires a lease, which the caller must release. Without Wait, a lease that is taken causes ErrLeaseHeld.
+// Lease acquires a lease, which the caller must release. Without Wait, a lease that is taken causes ErrLeaseHeld,
+// and a response that arrives only after TTL minus Margin causes ErrDeadlineExceeded.
 func (c *Client) Lease(ctx context.Context, req LeaseRequest) (*Lease, error) {
 	ttl := cmp.Or(req.TTL, 15*time.Second)
 	if ttl < time.Millisecond { // The coordinator would take 0 ms for its default.

@@ -399,10 +399,7 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 	if err != nil {
 		return
 	}
-	r.mu.Lock()
-	last := r.leader
-	r.leader = lease
-	r.mu.Unlock()
+	last := r.succeed(lease)
 	if last != nil {
 		if last.Token() >= lease.Token() {
 			r.t.Errorf("the lease has the fencing token %d after %d", lease.Token(), last.Token())
@@ -415,6 +412,19 @@ func (r *round) lead(ctx context.Context, rng *rand.Rand) {
 	}
 	harness.Pause(ctx, time.Duration(rng.IntN(2000))*time.Millisecond)
 	lease.Release()
+}
+
+// succeed records a lease as the leader's, and returns the lease before it. It returns nil for the first lease, and for
+// one that has ended since it was acquired, because its successor may have been recorded already.
+func (r *round) succeed(lease *client.Lease) *client.Lease {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if lease.Err() != nil {
+		return nil
+	}
+	last := r.leader
+	r.leader = lease
+	return last
 }
 
 func (r *round) read(c caller, id int, key string) error {

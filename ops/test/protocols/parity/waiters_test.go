@@ -96,6 +96,24 @@ func TestLeaseWaiterWhoGivesUpKeepsNothing(t *testing.T) {
 	}
 }
 
+func TestLeaseThatIsGrantedTooLateIsAnError(t *testing.T) {
+	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
+		c := goClient(t, a.distant())
+		// The lease counts as lost after 100 ms, before the response arrives.
+		request := goclient.LeaseRequest{Name: leaseName, TTL: time.Hour, Margin: time.Hour - 100*time.Millisecond}
+		_, err := c.Lease(t.Context(), request)
+		e, ok := errors.AsType[*goclient.Error](err)
+		if !ok || !errors.Is(e, goclient.ErrDeadlineExceeded) || e.Outcome != goclient.InDoubt {
+			t.Errorf("got %v, want a timeout in doubt", err)
+		}
+
+		c.Close()
+		if holder := a.holder(); holder != "" {
+			t.Errorf("%s has the lease", holder)
+		}
+	})
+}
+
 func TestWatchesOverHTTPBlockNoFreeLease(t *testing.T) {
 	withLeaseSites(t, settings{maxConnections: 20}, func(t *testing.T, a, _ *leaseSite) {
 		c := connectHTTP(a.site, "").(*httpClient)
