@@ -165,6 +165,7 @@ func TestCluster_FreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
 		}
 		writeEachWay(c, c.Coordinators[1].Engine(), "k", "id")
 		c.Coordinators[1].Crash() // Its hints would finish the write.
+		time.Sleep(time.Second)   // Two refusals end a request, and the third node must refuse its message too.
 		for _, n := range c.Nodes() {
 			n.Intercept(n.Store())
 		}
