@@ -49,9 +49,13 @@ func inRegions(t *testing.T, p path, test func(*testing.T, regions)) {
 			}
 		}
 		// The coordinator caches the tenant, and learns the distances.
+		var last regionalRequest
 		for range 10 {
-			w.Must(write(coord.Quorum)(w.request()))
+			last = w.request()
+			w.Must(write(coord.Quorum)(last))
 		}
+		// A quorum may have spared the same region each time. Rounds of Paxos would give up on that one too early.
+		w.Must(read(coord.All)(last))
 		test(t, w)
 	})
 }
