@@ -17,8 +17,8 @@ const (
 
 // Scheduler shares the cores among the costly work of tenants. A Scheduler is safe for concurrent use.
 type Scheduler interface {
-	// Compute waits until the tenant gets a CPU core, and calls work. held is a number of bytes, which
-	// counts as the tenant's memory meanwhile. After an error, work has not run.
+	// Compute waits until the tenant gets a CPU slot, which is the right to use one core, and calls work. held is a
+	// number of bytes, which counts as the tenant's memory meanwhile. After an error, work has not run.
 	Compute(ctx context.Context, tenant string, deadline time.Time, held int, work func()) error
 }
 
@@ -26,13 +26,14 @@ type Scheduler interface {
 // Spend fails too. A nil Budget permits everything.
 type Budget struct {
 	Deadline time.Time
-	// AwaitTurn waits for a CPU core. Spend calls AwaitTurn once, when the TransactionFunc's work exceeds CheapBytes.
-	AwaitTurn func() error
+	// AwaitCPUSlot waits for the right to use a core.
+	// Spend calls it once, when the TransactionFunc's work exceeds CheapBytes.
+	AwaitCPUSlot func() error
 	// Reread sums up the sizes of the values that Draft.Get has returned for keys which were read or changed before.
 	Reread int
 
 	spent int
-	began time.Time // began is when the TransactionFunc got a CPU core (see AwaitTurn), or zero before that.
+	began time.Time // began is when the TransactionFunc got its CPU slot, or zero before that.
 	err   error
 }
 
@@ -48,7 +49,7 @@ func (b *Budget) Spend(bytes int) error {
 		b.err = fmt.Errorf("%w: want at most %d bytes of values that its steps read and write in turn",
 			ErrTransactionLimit, MaxWorkBytes)
 	case b.began.IsZero():
-		b.err = b.AwaitTurn()
+		b.err = b.AwaitCPUSlot()
 		b.began = time.Now()
 	case time.Until(b.Deadline) <= 0:
 		b.err = ErrDeadlineExceeded

@@ -28,6 +28,9 @@
 //   - A gap is an interval of dead names that the listings of a storage node skip (HideRequest).
 //   - A term is the ordered encoding of a JSON field's value. A secondary index (Index) has an entry for each term of a
 //     key, or a mark if the terms are unknown (MarkedKey).
+//   - A request has its turn when it is first among those that wait for the same key or lease.
+//   - A CPU slot is the right to use a core for costly work (Scheduler). A scan slot is the right to run a scan on a
+//     storage node.
 //   - The reserve is the space that a storage node keeps free on its disk (Reserve). The verb has its ordinary sense,
 //     as when an attempt reserves an idempotency record.
 //

@@ -18,7 +18,7 @@ type QueryRequest struct {
 	MaxVisited int          // A nonzero MaxVisited ends the page after about that many entries or names.
 	MaxBytes   int          // A nonzero MaxBytes lowers the limit for the keys and values of a page with several keys.
 
-	// Scheduler, unless nil, makes the parsing of large values wait for the tenant's turn, until the deadline.
+	// Scheduler, unless nil, makes the parsing of large values wait for a CPU slot of the tenant, until the deadline.
 	Scheduler Scheduler
 }
 

@@ -51,8 +51,8 @@ func checkLimit(limit int) error {
 type ListRequest struct {
 	returns[ScanPage]
 	Keyspace string // Keyspace is required.
-	// ForClient marks a listing that serves a request of the keyspace's tenant. Such listings take turns by keyspace
-	// when the node is busy. All other calls for pages are background work, which takes its turns together.
+	// ForClient marks a listing that serves a request of the keyspace's tenant. Such listings wait for a scan slot in
+	// their keyspace's queue. All other calls for pages are background work, which shares one queue.
 	ForClient bool
 
 	Order Order     // Order is the order of the items.

@@ -29,7 +29,7 @@ func (n *Node) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (
 	return n.serve(ctx, h, req)
 }
 
-// recheck repeats the checks of Ask for a fenced request that has waited, as for a turn of the committer.
+// recheck repeats the checks of Ask for a fenced request that has waited, as in the committer's queue.
 // The node, its disk or the ring may have changed meanwhile.
 func (n *Node) recheck(h coord.Header) error {
 	return cmp.Or(n.Unavailable(), n.disk.Check(h.Generation), n.epoch.check(h.Epoch))

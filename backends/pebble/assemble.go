@@ -27,7 +27,7 @@ func (n *Node) assemble(m memory) {
 
 	n.assembleState()
 	n.assembleDerived(m)
-	n.assembleTurn()
+	n.assembleSection()
 	n.assembleJobs()
 	n.assembleCalls(m)
 }
@@ -82,23 +82,24 @@ func (n *Node) assembleDerived(m memory) {
 	}
 }
 
-func (n *Node) assembleTurn() {
+func (n *Node) assembleSection() {
 	derived := n.listDerived()
-	n.turn = &turn{
+	n.section = &criticalSection{
 		db: n.db, records: n.records, derived: derived, space: n.space, disk: n.disk, sync: n.opts.Sync,
 		reindex: jobs.NewSignal(), stall: stallDetector{commits: n.db.latency, opened: time.Now()},
 	}
-	n.secondary.stall = &n.turn.stall
-	n.turn.checker = &checker{
+	n.secondary.stall = &n.section.stall
+	n.section.checker = &checker{
 		horizon: n.horizon, warn: n.warn,
-		thorough: n.opts.CheckInvariants, records: n.records, indexes: indexesOf(derived), draft: n.turn.draft,
+		thorough: n.opts.CheckInvariants, records: n.records, indexes: indexesOf(derived), draft: n.section.draft,
 	}
 }
 
 func (n *Node) assembleJobs() {
 	o := &n.opts
 	n.indexer = &indexer{
-		indexes: indexesOf(n.turn.derived), records: n.records, tasks: n.tasks, jobs: n.jobs, wake: n.turn.reindex,
+		indexes: indexesOf(n.section.derived), records: n.records, tasks: n.tasks, jobs: n.jobs,
+		wake:      n.section.reindex,
 		stepBytes: min(indexStepBytes, o.MemoryBytes/indexStepShare),
 	}
 	n.epoch.indexer = n.indexer
@@ -116,7 +117,7 @@ func (n *Node) assembleJobs() {
 		records: n.records, expiries: n.expiries, tree: n.tree, changes: n.changes, tasks: n.tasks, wall: o.Wall,
 	}
 	n.forgetter = &forgetter{
-		stamped: n.stamped, names: n.names, db: n.db, checker: n.turn.checker, tasks: n.tasks, jobs: n.jobs,
+		stamped: n.stamped, names: n.names, db: n.db, checker: n.section.checker, tasks: n.tasks, jobs: n.jobs,
 		wake: jobs.NewSignal(),
 	}
 	n.eraser = &eraser{
@@ -139,12 +140,12 @@ func (n *Node) assembleCalls(m memory) {
 	}
 	batch := &batch{
 		records: n.records, epoch: n.epoch, catalog: n.catalog, horizon: n.horizon, promises: n.promises,
-		lowWaterMarks: n.lowWaterMarks, pins: n.pins, claims: &n.claims, space: n.space, checker: n.turn.checker,
+		lowWaterMarks: n.lowWaterMarks, pins: n.pins, claims: &n.claims, space: n.space, checker: n.section.checker,
 		read: n.readers.read, wall: n.opts.Wall, maxClockOffset: n.opts.MaxClockOffset,
 		multiKey: n.multiKey, byKey: map[coord.Position]int{},
 	}
 	n.committer = &committer{
-		queue: n.calls.writes, maxBytes: int64(m.memTable / 4), turn: n.turn, batch: batch, epoch: n.epoch,
+		queue: n.calls.writes, maxBytes: int64(m.memTable / 4), section: n.section, batch: batch, epoch: n.epoch,
 		secondary: n.secondary,
 	}
 	n.calls.inFlight = []*inFlight{&n.readers.inFlight, &batch.inFlight}

@@ -147,12 +147,12 @@ func (a *auditor) checkRemainder(ctx context.Context, next ring.Token) error {
 		return err
 	}
 
-	return a.tasks.await(ctx, func(t *turn) error {
+	return a.tasks.await(ctx, func(cs *criticalSection) error {
 		if _, ok := a.tree.Confirm(r); !ok {
 			return errRemainderDiffers
 		}
 		pace.pass.Report(1)
-		return a.finish(t)
+		return a.finish(cs)
 	})
 }
 
@@ -182,9 +182,9 @@ func (a *auditor) pacer(ctx context.Context, r *hashtree.Recount) *recordPacer {
 }
 
 // finish records the end of a pass.
-func (a *auditor) finish(t *turn) error {
+func (a *auditor) finish(cs *criticalSection) error {
 	a.audited.Store(a.wall().UnixNano())
-	return unlessFull(t.commit(bookkeeping, func(w *writer) error {
+	return unlessFull(cs.commit(bookkeeping, func(w *writer) error {
 		a.save(w)
 		return nil
 	}))
@@ -210,7 +210,7 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 	// A node without a tree has an empty key cache too, and fills both in one pass.
 	var load resident.Load
 	var building bool
-	err := a.tasks.await(ctx, func(*turn) error {
+	err := a.tasks.await(ctx, func(*criticalSection) error {
 		building = !a.tree.Totals().Counted
 		if building {
 			load = a.records.cache.BeginLoad()
@@ -239,7 +239,7 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 	// Values have expired during the pass. The sizes can be compared only at the same cutoff.
 	var difference error
 	for arrived := false; !arrived; {
-		err := a.tasks.await(ctx, func(t *turn) (err error) {
+		err := a.tasks.await(ctx, func(cs *criticalSection) (err error) {
 			if !a.tree.Running(r) {
 				return errRecountCancelled
 			}
@@ -247,14 +247,14 @@ func (a *auditor) checkMemory(ctx context.Context) error {
 			if !arrived {
 				return err
 			}
-			err = t.commit(refresh, func(w *writer) error {
+			err = cs.commit(refresh, func(w *writer) error {
 				difference = a.settle(w, r)
 				return nil
 			})
 			if err != nil {
 				return err
 			}
-			return a.finish(t)
+			return a.finish(cs)
 		})
 		if err != nil {
 			return err
@@ -294,7 +294,7 @@ func (a *auditor) checkDisk(ctx context.Context) error {
 	var snapshot *pebble.Snapshot
 	var want *hashtree.Summary
 	var wantKeys int64
-	err := a.tasks.await(ctx, func(*turn) error {
+	err := a.tasks.await(ctx, func(*criticalSection) error {
 		snapshot = a.records.db.NewSnapshot()
 		want = a.tree.LogSummary()
 		wantKeys = a.records.count.Load()

@@ -58,9 +58,9 @@ type response struct {
 }
 
 // commit decides on calls, commits their changes, and finishes them. No call is ahead of the node's epoch.
-func (b *batch) commit(t *turn, calls []*coord.Call) {
-	err := t.commit(writes, func(w *writer) error {
-		b.decideAll(w, calls, &t.stall)
+func (b *batch) commit(cs *criticalSection, calls []*coord.Call) {
+	err := cs.commit(writes, func(w *writer) error {
+		b.decideAll(w, calls, &cs.stall)
 		// Once Pebble has its own copy of the values, another goroutine may finish the calls. So their deadlines
 		// hold even if the disk hangs.
 		w.sealed = func() { b.inFlight.set(b.waiting) }
@@ -73,7 +73,7 @@ func (b *batch) commit(t *turn, calls []*coord.Call) {
 			continue // The call's deadline, or the node's failure, has finished it already.
 		}
 		if err == nil {
-			b.fillResponse(call, &b.responses[i], t.now)
+			b.fillResponse(call, &b.responses[i], cs.now)
 		}
 		call.Finish(err)
 	}

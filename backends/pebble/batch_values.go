@@ -46,8 +46,8 @@ func (v *roundValues) add(w *writer, state keyState, report *coord.KeyReport) {
 	v.unread = append(v.unread, unreadValue{state.current, report})
 }
 
-// read completes the reports, and resets v. It must run in the batch's turn and before its commit, while the database
-// still has exactly the versions that the reports name.
+// read completes the reports, and resets v. It must run in the batch's critical section, before its commit, while the
+// database still has exactly the versions that the reports name.
 func (v *roundValues) read(db pebble.Reader, stall *stallDetector) {
 	if len(v.unread) > 0 {
 		readValues(db, v.unread, stall)

@@ -17,7 +17,7 @@ func TestPrepareOutlivesTheBufferOfAWriteInItsBatch(t *testing.T) {
 	prepared := make(finished, 1)
 
 	// Calls that arrive while the committer runs a task form the next batch.
-	must.Succeed(t, n.tasks.run(t.Context(), 0, func(*turn) error {
+	must.Succeed(t, n.tasks.run(t.Context(), 0, func(*criticalSection) error {
 		n.Do(&coord.Call{
 			Kind: coord.CallApply, Intent: coord.IntentWrite, Keyspace: "t", Key: "k",
 			Version: testVersion(1, []byte("value")), Caller: reusesBuffer{},

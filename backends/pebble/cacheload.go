@@ -62,7 +62,7 @@ type cacheLoad struct {
 func (c *cacheLoader) fill(ctx context.Context) error {
 	pass := c.jobs.Begin("key_cache")
 	l := cacheLoad{cacheLoader: c, ctx: ctx, pace: recordPacer{pass: pass}}
-	err := c.tasks.await(ctx, func(*turn) error {
+	err := c.tasks.await(ctx, func(*criticalSection) error {
 		l.load = c.records.cache.BeginLoad()
 		return nil
 	})
@@ -90,7 +90,7 @@ func (c *cacheLoader) fill(ctx context.Context) error {
 	}
 
 	// The walk may have missed a key whose removal is not durable yet. That key must not seem absent before it is.
-	return c.tasks.await(ctx, func(*turn) error {
+	return c.tasks.await(ctx, func(*criticalSection) error {
 		l.load.Finish()
 		pass.Report(1)
 		return nil

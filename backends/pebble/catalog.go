@@ -21,8 +21,8 @@ const (
 	maxUnrecorded    = 100
 )
 
-// catalog is the in-memory copy of the node's stored topology and tenant records. It changes only in a turn,
-// so a turn may read it without the lock.
+// catalog is the in-memory copy of the node's stored topology and tenant records. It changes only in the committer's
+// critical section, where it may therefore be read without the lock.
 type catalog struct {
 	mu       sync.Mutex
 	topology storedTopology
@@ -147,7 +147,7 @@ func (n *Node) offerCatalog(ctx context.Context, req *coord.CatalogRequest) erro
 	topology := storedTopology{Stamp: req.Stamp, Encoded: bytes.Clone(req.Topology)}
 	tenants := slices.Clone(req.Tenants)
 	merge := func(w *writer) error { return n.mergeCatalog(w, topology, tenants) }
-	return n.tasks.run(ctx, 0, func(t *turn) error { return t.commit(refresh, merge) })
+	return n.tasks.run(ctx, 0, func(cs *criticalSection) error { return cs.commit(refresh, merge) })
 }
 
 // read returns the topology and the tenant records that req asks for. The node has the given number of keys.
@@ -279,7 +279,7 @@ func (c *catalog) accepts(_ *writer, offered storedTopology, keys int64) bool {
 }
 
 // vacant reports whether the node has neither tenants nor keys, so that another cluster may take over the node.
-// The caller must have a turn or hold c.mu.
+// The caller must be in the critical section, or hold c.mu.
 func (c *catalog) vacant(keys int64) bool { return len(c.tenants) == 0 && keys == 0 }
 
 // cluster returns the id of the cluster that the node belongs to, or "".

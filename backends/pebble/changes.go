@@ -65,8 +65,8 @@ func (c *changeLog) lose(w *writer, l *loss) {
 }
 
 // watch starts the log of a keyspace, unless it has one.
-func (c *changeLog) watch(t *turn, keyspace string) error {
-	return t.commit(fence, func(w *writer) error {
+func (c *changeLog) watch(cs *criticalSection, keyspace string) error {
+	return cs.commit(fence, func(w *writer) error {
 		if !c.Watches(keyspace) {
 			w.whenDurable(c.Watch(w.Batch, keyspace))
 		}
@@ -130,7 +130,7 @@ func (n *Node) awaitChange(ctx context.Context, h coord.Header, req *coord.Chang
 
 		// A keyspace has no log until somebody asks for it.
 		keyspace := strings.Clone(req.Keyspace)
-		watch := func(t *turn) error { return n.changes.watch(t, keyspace) }
+		watch := func(cs *criticalSection) error { return n.changes.watch(cs, keyspace) }
 		if err := n.tasks.run(ctx, 0, watch); err != nil {
 			return nil, fmt.Errorf("watch a keyspace: %w", err)
 		}

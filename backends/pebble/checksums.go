@@ -72,7 +72,7 @@ func (n *Node) checksums(
 		}
 		all[i] = table.Take()
 
-		// Other scans wait for their turn, so the caller must ask again for the remaining spans.
+		// Other scans wait for a scan slot, so the caller must ask again for the remaining spans.
 		work += len(all[i])
 		if work >= maxChecksumWork {
 			all = all[:i+1]

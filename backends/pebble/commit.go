@@ -63,9 +63,10 @@ func (k commitKind) numbered() bool { return k == writes || k == removal }
 // node's generation would rise for ever.
 func (k commitKind) outdatesCopies() bool { return k.numbered() || k == fence || k == note }
 
-// turn is the right to change the node. Only the committer hands it out, so a function that takes a *turn or a *writer
-// runs between two commits: no record changes under it, and all that it reads is durable.
-type turn struct {
+// criticalSection is the exclusive right to change the node. Only the committer hands it out, so a function that takes
+// a *criticalSection or a *writer runs between two commits: no record changes under it, and all that it
+// reads is durable.
+type criticalSection struct {
 	db      *database
 	records *records
 	derived []derived
@@ -87,10 +88,10 @@ type turn struct {
 }
 
 // tick returns a moment after those of all earlier commits, and before those of all later ones.
-func (t *turn) tick() coord.Moment {
-	clock := t.records.clock
-	t.now = coord.Moment{Incarnation: clock.incarnation, Clock: max(clock.now(), t.now.Clock+1)}
-	return t.now
+func (cs *criticalSection) tick() coord.Moment {
+	clock := cs.records.clock
+	cs.now = coord.Moment{Incarnation: clock.incarnation, Clock: max(clock.now(), cs.now.Clock+1)}
+	return cs.now
 }
 
 // commit is the one way to change the database. It lets fill add to a writer, adds what derives from the staged changes
@@ -98,38 +99,38 @@ func (t *turn) tick() coord.Moment {
 //
 // fill may change the node's memory at once, because a node stops if a commit fails. For the same reason, fill must
 // not fail after such a change: its error discards the commit.
-func (t *turn) commit(kind commitKind, fill func(*writer) error) error {
-	if err := kind.admit(t.space); err != nil {
+func (cs *criticalSection) commit(kind commitKind, fill func(*writer) error) error {
+	if err := kind.admit(cs.space); err != nil {
 		return err
 	}
-	w := &t.writer
-	w.Batch = layout.NewBatch(t.db.DB)
+	w := &cs.writer
+	w.Batch = layout.NewBatch(cs.db.DB)
 	w.kind = kind
-	w.now = t.tick()
-	w.checker = t.checker
+	w.now = cs.tick()
+	w.checker = cs.checker
 	defer w.reset()
 
 	if err := fill(w); err != nil {
 		return err
 	}
 	if len(w.changes) > 0 {
-		t.records.write(w, w.changes)
-		for _, d := range t.derived {
+		cs.records.write(w, w.changes)
+		for _, d := range cs.derived {
 			d.apply(w, w.changes)
 		}
 	}
 	if kind == rebuild {
-		t.space.Write(int64(w.Len())) // A rebuild could fill the disk between two periodic measurements.
+		cs.space.Write(int64(w.Len())) // A rebuild could fill the disk between two periodic measurements.
 	}
 	if w.sealed != nil {
 		w.sealed()
 	}
 
-	t.changed = t.changed || (kind.outdatesCopies() && !w.Empty())
+	cs.changed = cs.changed || (kind.outdatesCopies() && !w.Empty())
 	if kind.numbered() && !w.Empty() {
-		return t.commitNumbered(w)
+		return cs.commitNumbered(w)
 	}
-	if err := t.db.commit(w.Batch); err != nil {
+	if err := cs.db.commit(w.Batch); err != nil {
 		return err
 	}
 	w.publish()
@@ -137,34 +138,34 @@ func (t *turn) commit(kind commitKind, fill func(*writer) error) error {
 }
 
 // commitNumbered writes and publishes a commit that coordinators count on.
-func (t *turn) commitNumbered(w *writer) error {
+func (cs *criticalSection) commitNumbered(w *writer) error {
 	began := time.Now()
 
 	// Pebble shows records before they are synced. A reader that meets such a record waits for this lock.
-	t.records.committing.Lock()
-	defer t.records.committing.Unlock()
+	cs.records.committing.Lock()
+	defer cs.records.committing.Unlock()
 
 	// By a commit's number, coordinators detect a disk that has lost the commit. Only synced commits are numbered,
 	// because a node that does not sync may lose commits at any time.
-	position := t.disk.State().Synced
-	if t.sync {
-		position = t.disk.Stage(w.Batch)
+	position := cs.disk.State().Synced
+	if cs.sync {
+		position = cs.disk.Stage(w.Batch)
 	}
-	if err := t.db.commit(w.Batch); err != nil {
+	if err := cs.db.commit(w.Batch); err != nil {
 		return err
 	}
-	t.disk.Committed(position)
+	cs.disk.Committed(position)
 	w.publish()
-	t.records.committed.Store(int64(w.now.Clock))
+	cs.records.committed.Store(int64(w.now.Clock))
 
-	t.commits.Add(1)
-	t.commitNanos.Add(int64(time.Since(began)))
+	cs.commits.Add(1)
+	cs.commitNanos.Add(int64(time.Since(began)))
 	return nil
 }
 
 // draft passes use a writer whose Pebble batch can be read, and is never committed.
-func (t *turn) draft(use func(*writer) error) error {
-	w := &writer{Batch: &layout.Batch{Batch: t.db.NewIndexedBatch()}, now: t.now}
+func (cs *criticalSection) draft(use func(*writer) error) error {
+	w := &writer{Batch: &layout.Batch{Batch: cs.db.NewIndexedBatch()}, now: cs.now}
 	defer w.Close()
 	return cmp.Or(use(w), w.Err)
 }

@@ -16,11 +16,11 @@ import (
 const maxBatchCalls = 4 << 10
 
 // committer is the only goroutine that writes to the database. It takes the calls from the write queue in order.
-// Consecutive writes share one commit (see batch). A task gets a turn of its own.
+// Consecutive writes share one commit (see batch). A task has the critical section to itself.
 type committer struct {
 	queue     *queue
 	maxBytes  int64 // maxBytes limits the total size of the calls in one batch, unless a single call is larger.
-	turn      *turn
+	section   *criticalSection
 	batch     *batch
 	epoch     *epochState
 	secondary *secondaryIndexes
@@ -37,10 +37,10 @@ func (c *committer) run() {
 		}
 
 		for rest := calls; len(rest) > 0; {
-			c.turn.stall.progress()
+			c.section.stall.progress()
 			rest = c.step(rest)
 		}
-		c.turn.stall.idle()
+		c.section.stall.idle()
 		clear(calls)
 	}
 }
@@ -56,14 +56,14 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	}
 	if end > 0 {
 		end = c.secondary.fitting(calls[:end])
-		c.batch.commit(c.turn, calls[:end])
+		c.batch.commit(c.section, calls[:end])
 		return calls[end:]
 	}
 
 	// A new epoch is stored before its first call runs. Otherwise a restart would admit older epochs again.
 	call := calls[0]
 	if c.epoch.behind(call.Epoch) {
-		err := c.turn.commit(fence, func(w *writer) error { return c.epoch.adopt(w, call.Epoch) })
+		err := c.section.commit(fence, func(w *writer) error { return c.epoch.adopt(w, call.Epoch) })
 		if err != nil {
 			call.Finish(err)
 			return calls[1:]
@@ -74,7 +74,7 @@ func (c *committer) step(calls []*coord.Call) []*coord.Call {
 	}
 
 	// A task runs even with a stale epoch, and its caller is told afterwards. One that must not run checks for itself.
-	err := call.Caller.(*task).do(c.turn)
+	err := call.Caller.(*task).do(c.section)
 	if err == nil {
 		err = c.epoch.check(call.Epoch)
 	}
@@ -87,19 +87,20 @@ const callTask = ^coord.CallKind(0)
 
 // task is a function that the committer runs between two batches of writes.
 type task struct {
-	do   func(*turn) error
+	do   func(*criticalSection) error
 	done chan error // done receives the task's result, and is buffered so that the sender never waits.
 }
 
 // Done implements coord.Caller.
 func (t *task) Done(c *coord.Call) { t.done <- c.Err }
 
-// tasks is how other goroutines get a turn of the committer. It is safe for concurrent use.
+// tasks is how other goroutines run code in the committer's critical section. It is safe for concurrent use.
 type tasks struct{ queue *queue }
 
-// run gives a function a turn, for a coordinator's call. The node first adopts the given epoch if that is higher than
-// its own. A lower epoch, except 0, makes the result an error. If ctx ends first, the function may still run later.
-func (q tasks) run(ctx context.Context, epoch uint64, do func(*turn) error) error {
+// run calls a function in the critical section, for a coordinator's call. The node first adopts the given epoch if that
+// is higher than its own. A lower epoch, except 0, makes the result an error. If ctx ends first, the function may
+// still run later.
+func (q tasks) run(ctx context.Context, epoch uint64, do func(*criticalSection) error) error {
 	select {
 	case err := <-q.start(ctx, epoch, do):
 		return err
@@ -109,7 +110,7 @@ func (q tasks) run(ctx context.Context, epoch uint64, do func(*turn) error) erro
 }
 
 // start is like run, but returns at once. The channel receives the result, and need not be read.
-func (q tasks) start(ctx context.Context, epoch uint64, do func(*turn) error) <-chan error {
+func (q tasks) start(ctx context.Context, epoch uint64, do func(*criticalSection) error) <-chan error {
 	t := &task{do, make(chan error, 1)}
 	call := &coord.Call{Kind: callTask, Epoch: epoch, Caller: t}
 	call.Deadline, _ = ctx.Deadline()
@@ -117,9 +118,9 @@ func (q tasks) start(ctx context.Context, epoch uint64, do func(*turn) error) <-
 	return t.done
 }
 
-// await gives a function a turn, for a background job. It never returns while the function may still run.
-// Until ctx ends, it waits for room in the queue, because a burst of writes must not undo hours of work.
-func (q tasks) await(ctx context.Context, do func(*turn) error) error {
+// await calls a function in the critical section, for a background job. It never returns while the function may still
+// run. Until ctx ends, it waits for room in the queue, because a burst of writes must not undo hours of work.
+func (q tasks) await(ctx context.Context, do func(*criticalSection) error) error {
 	const retryEvery = 10 * time.Millisecond
 	for {
 		err := <-q.start(context.Background(), 0, do)
@@ -129,9 +130,9 @@ func (q tasks) await(ctx context.Context, do func(*turn) error) error {
 	}
 }
 
-// commit awaits a turn, and makes one commit in it.
+// commit is like await, for a function that makes one commit.
 func (q tasks) commit(ctx context.Context, kind commitKind, fill func(*writer) error) error {
-	return q.await(ctx, func(t *turn) error { return t.commit(kind, fill) })
+	return q.await(ctx, func(cs *criticalSection) error { return cs.commit(kind, fill) })
 }
 
 // stalledAfter is how long a commit may take before the disk counts as frozen.

@@ -25,7 +25,7 @@ func (n *Node) Probe() error {
 	if err := n.Unavailable(); err != nil {
 		return err
 	}
-	if took := n.turn.stall.stalled(); took > 0 {
+	if took := n.section.stall.stalled(); took > 0 {
 		return coord.StalledError(took)
 	}
 	if damaged, _ := n.scrubber.Stats(); damaged > 0 {
@@ -41,12 +41,12 @@ func (n *Node) discardDamage(ctx context.Context, h coord.Header, req coord.Disc
 		return fmt.Errorf("%w: discard damaged ranges: no epoch is given", coord.ErrReplicaRejected)
 	}
 	spans := ring.Union(req.Spans, len(req.Spans))
-	discard := func(t *turn) error {
+	discard := func(cs *criticalSection) error {
 		// Under another ring, the replicas that the caller has counted on may no longer have the keys.
 		if err := n.recheck(h); err != nil {
 			return err
 		}
-		return n.healer.discard(t, spans)
+		return n.healer.discard(cs, spans)
 	}
 	if err := n.tasks.run(ctx, h.Epoch, discard); err != nil {
 		return fmt.Errorf("discard damaged ranges: %w", err)
@@ -110,13 +110,13 @@ func (h *healer) work(ctx context.Context) (rest time.Duration, err error) {
 
 	hasNoRecords := func(keys pebble.KeyRange) bool { return !damageOf(keys).takesRecords() }
 	if slices.ContainsFunc(h.scrubber.Damaged(), hasNoRecords) {
-		err = h.tasks.await(ctx, func(t *turn) error { return h.discard(t, nil) })
+		err = h.tasks.await(ctx, func(cs *criticalSection) error { return h.discard(cs, nil) })
 	}
 	return h.interval() - time.Since(began), err
 }
 
 // discard removes each unreadable range of Pebble keys whose tokens all lie within the given spans.
-func (h *healer) discard(t *turn, spans []ring.Span) error {
+func (h *healer) discard(cs *criticalSection, spans []ring.Span) error {
 	outside := func(lost ring.Span) bool {
 		return !slices.ContainsFunc(spans, func(s ring.Span) bool {
 			return s.Contains(lost.First) && s.Contains(lost.Last)
@@ -132,10 +132,10 @@ func (h *healer) discard(t *turn, spans []ring.Span) error {
 			return err // The disk has no room for the keys that other replicas would send back.
 		}
 
-		if err := h.commitLoss(t, l); err != nil {
+		if err := h.commitLoss(cs, l); err != nil {
 			return err
 		}
-		if err := h.excise(t, keys); err != nil {
+		if err := h.excise(cs, keys); err != nil {
 			return layout.Explain(err)
 		}
 		h.warn(fmt.Sprintf("removed a damaged range; %.2g %% of the tokens are rebuilt from other replicas",
@@ -146,19 +146,19 @@ func (h *healer) discard(t *turn, spans []ring.Span) error {
 }
 
 // commitLoss makes the database right both with and without a damaged range.
-func (h *healer) commitLoss(t *turn, l *loss) error {
+func (h *healer) commitLoss(cs *criticalSection, l *loss) error {
 	h.content.Lock()
 	defer h.content.Unlock()
-	return t.commit(fence, func(w *writer) error {
-		t.lose(w, l)
+	return cs.commit(fence, func(w *writer) error {
+		cs.lose(w, l)
 		return nil
 	})
 }
 
 // excise cuts a range of Pebble keys out of all tables. Whatever the range had of the state that is also in memory
 // is restored in the same step.
-func (h *healer) excise(t *turn, keys pebble.KeyRange) error {
-	return t.draft(func(state *writer) error {
+func (h *healer) excise(cs *criticalSection, keys pebble.KeyRange) error {
+	return cs.draft(func(state *writer) error {
 		for _, part := range h.parts {
 			part.save(state)
 		}

@@ -107,7 +107,8 @@ type database struct {
 	closing sync.RWMutex // closing keeps Close from running while the metrics are read.
 }
 
-// commit makes a batch durable, for turn.commit. A failure stops the node, because reads might still see the batch.
+// commit makes a batch durable, for criticalSection.commit.
+// A failure stops the node, because reads might still see the batch.
 func (db *database) commit(b *layout.Batch) error {
 	if b.Err == nil && !b.Empty() {
 		db.files.forceSync.Store(b.Sync)

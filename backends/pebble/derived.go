@@ -58,7 +58,7 @@ func (n *Node) listDerived() []derived {
 func (n *Node) listParts() []persistent {
 	// The epoch and the disk's identity tell whether this release and this node may read the rest.
 	parts := []persistent{n.epoch, n.clock, n.disk, n.promises, n.horizon, n.catalog, n.auditor, n.healer}
-	for _, d := range n.turn.derived {
+	for _, d := range n.section.derived {
 		parts = append(parts, d)
 	}
 	return parts
@@ -108,13 +108,13 @@ func (l *loss) takesRecords() bool { return len(l.tokens) > 0 }
 func (l *loss) touches(namespace byte) bool { return scrub.Touches(l.keys, namespace) }
 
 // lose removes the records of a loss, and tells everything that derives from them. The caller has locked Node.content.
-func (t *turn) lose(w *writer, l *loss) {
+func (cs *criticalSection) lose(w *writer, l *loss) {
 	w.Sync = true // No crash may bring back what depends on a range, once that range is cut out.
-	t.records.remove(w, l.tokens)
-	for _, d := range t.derived {
+	cs.records.remove(w, l.tokens)
+	for _, d := range cs.derived {
 		d.lose(w, l)
 	}
-	w.whenDurable(t.reindex.Notify)
+	w.whenDurable(cs.reindex.Notify)
 }
 
 // index is a derived structure whose entries on disk each depend on one record. The indexer builds it in the

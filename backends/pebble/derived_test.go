@@ -231,7 +231,7 @@ func TestDerivedStructuresOutlastEveryLoss(t *testing.T) {
 			c.suffer(l)
 			for _, when := range []string{"after losing", "after a restart and the loss of"} {
 				time.Sleep(time.Second) // The node builds what it has lost.
-				for _, d := range c.node.turn.derived {
+				for _, d := range c.node.section.derived {
 					if err := c.check(d); err != nil {
 						t.Errorf("%s %q to %q: %T: %v", when, l.keys.Start, l.keys.End, d, err)
 					}

@@ -9,15 +9,16 @@
 // # Writing
 //
 // One goroutine, the committer, makes all changes. It decides on the waiting writes and commits them together
-// (batch.go). Any other goroutine that wants to change something asks the committer for a turn (committer.go).
-// Both end in turn.commit (commit.go), which writes the records and all that derives from them in one Pebble batch.
-// The invariants are checked on that way, and a violation fails the call (verify.go).
+// (batch.go). Any other goroutine that wants to change something hands the committer a task (committer.go).
+// Batches and tasks run one at a time, in the critical section. Both end in criticalSection.commit (commit.go), which
+// writes the records and all that derives from them in one Pebble batch. The invariants are checked on that way, and a
+// violation fails the call (verify.go).
 //
 // A multi-key round is decided in a batch like any write, and all of its versions share one commit (batch_round.go).
 // Its promise is stored in that commit too, and leaves the disk with the first commit after its release (multikey.go).
 //
-// Background work, such as building an index, consists of jobs. They share one loop (internal/jobs), and take short
-// turns, so that writes come first. Node.listJobs has them all.
+// Background work, such as building an index, consists of jobs. They share one loop (internal/jobs), and stay only
+// briefly in the critical section, so that writes come first. Node.listJobs has them all.
 //
 // # Reading
 //

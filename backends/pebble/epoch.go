@@ -68,7 +68,7 @@ func (s *epochState) adopt(w *writer, epoch uint64) error {
 // ensureEpoch raises the node's epoch to the given epoch, or rejects an epoch below the node's epoch.
 func (n *Node) ensureEpoch(ctx context.Context, epoch uint64) error {
 	if n.epoch.behind(epoch) {
-		return n.tasks.run(ctx, epoch, func(*turn) error { return nil })
+		return n.tasks.run(ctx, epoch, func(*criticalSection) error { return nil })
 	}
 	return n.epoch.check(epoch)
 }

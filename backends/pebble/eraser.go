@@ -76,7 +76,7 @@ type eraser struct {
 	own   *erasePass // own is the unfinished pass that the node has begun by itself, or nil.
 	pause time.Duration
 
-	// Only turns use these two fields.
+	// These two fields are used only in the critical section.
 	prepared     *erasePass // prepared is the pass that was cut when a time was last settled, or nil.
 	requestedFor int64      // requestedFor is the settled time that identifies the latest compaction.
 
@@ -105,15 +105,16 @@ var errOlderSnapshot = errors.New("a snapshot can still read the dead values")
 
 func (e *eraser) serve(ctx context.Context, req coord.EraseRequest) (resp coord.EraseResponse, err error) {
 	if req.Compact {
-		if err := e.tasks.run(ctx, 0, func(t *turn) error { return e.request(t, req.Settled) }); err != nil {
+		request := func(cs *criticalSection) error { return e.request(cs, req.Settled) }
+		if err := e.tasks.run(ctx, 0, request); err != nil {
 			return resp, err
 		}
 		return e.renewRequest(), nil
 	}
 
 	holdsExpired := make(chan bool, 1) // The task may still run after ctx has ended the call.
-	err = e.tasks.run(ctx, 0, func(t *turn) error {
-		expired, err := e.accept(t, req.Deadline, req.Settled)
+	err = e.tasks.run(ctx, 0, func(cs *criticalSection) error {
+		expired, err := e.accept(cs, req.Deadline, req.Settled)
 		holdsExpired <- expired
 		return err
 	})
@@ -125,7 +126,7 @@ func (e *eraser) serve(ctx context.Context, req coord.EraseRequest) (resp coord.
 
 // accept stores a deadline and a settled time, as far as they are positive. A settled time says that the node has been
 // told of every death before it. The node later claims to have erased all those, so it checks the part that it can.
-func (e *eraser) accept(t *turn, deadline time.Duration, settled int64) (holdsExpired bool, err error) {
+func (e *eraser) accept(cs *criticalSection, deadline time.Duration, settled int64) (holdsExpired bool, err error) {
 	if settled > 0 {
 		holdsExpired, err = e.expiries.HasBefore(settled)
 		if err != nil {
@@ -140,7 +141,7 @@ func (e *eraser) accept(t *turn, deadline time.Duration, settled int64) (holdsEx
 	}
 
 	if settled > 0 || deadline > 0 {
-		err := t.commit(erasing, func(w *writer) error {
+		err := cs.commit(erasing, func(w *writer) error {
 			e.ledger.Set(w.Batch, deadline, settled)
 			return nil
 		})
@@ -152,14 +153,14 @@ func (e *eraser) accept(t *turn, deadline time.Duration, settled int64) (holdsEx
 		return holdsExpired, nil
 	}
 
-	// The cut is made now, although the node's turn to compact may come much later. So no later snapshot delays it.
-	return false, e.prepare(t)
+	// The cut is made now, although the node may be asked to compact much later. So no later snapshot delays it.
+	return false, e.prepare(cs)
 }
 
 // prepare makes the pass for the next compaction.
-func (e *eraser) prepare(t *turn) error {
+func (e *eraser) prepare(cs *criticalSection) error {
 	pass := new(erasePass)
-	if err := e.begin(t, pass); err != nil {
+	if err := e.begin(cs, pass); err != nil {
 		return err
 	}
 	e.prepared = pass
@@ -167,13 +168,13 @@ func (e *eraser) prepare(t *turn) error {
 }
 
 // request chooses the pass for the compaction that has settled the given time.
-func (e *eraser) request(t *turn, settled int64) error {
+func (e *eraser) request(cs *criticalSection, settled int64) error {
 	// A running compaction keeps its pass. On a busy node, it would otherwise start over whenever a time is settled.
 	if settled > 0 && settled == e.requestedFor {
 		return nil
 	}
 	if e.prepared == nil { // A restart has lost the pass.
-		if err := e.prepare(t); err != nil {
+		if err := e.prepare(cs); err != nil {
 			return err
 		}
 	}
@@ -247,7 +248,7 @@ func (e *eraser) plan(ctx context.Context) error {
 		return nil
 	}
 
-	if err := e.tasks.await(ctx, func(t *turn) error { return e.begin(t, &pass) }); err != nil {
+	if err := e.tasks.await(ctx, func(cs *criticalSection) error { return e.begin(cs, &pass) }); err != nil {
 		return err
 	}
 	e.own = &pass
@@ -255,8 +256,8 @@ func (e *eraser) plan(ctx context.Context) error {
 }
 
 // begin makes the cut of a pass.
-func (e *eraser) begin(t *turn, pass *erasePass) error {
-	return t.commit(erasing, func(w *writer) error {
+func (e *eraser) begin(cs *criticalSection, pass *erasePass) error {
+	return cs.commit(erasing, func(w *writer) error {
 		if pass.forSpace {
 			e.ledger.Note(w.Batch, erasure.Indexes) // Deletions also leave dead entries of indexes.
 		}

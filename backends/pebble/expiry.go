@@ -67,7 +67,7 @@ type expirer struct {
 	changes  *changeLog
 	tasks    tasks
 	wall     func() time.Time
-	key      []byte // key is a reusable buffer of turns.
+	key      []byte // key is a buffer for use in the critical section.
 }
 
 // work reports no errors. Pebble's event listener reports a damaged file, and the entries stay due on a full disk.
@@ -84,7 +84,7 @@ func (x *expirer) countExpired(ctx context.Context) {
 		return // The index has no entry between the two times, even if the clock was set back.
 	}
 
-	step := func(*turn) error { return x.tree.expireUpTo(to) }
+	step := func(*criticalSection) error { return x.tree.expireUpTo(to) }
 	for x.tree.Cutoff() != to {
 		if err := x.tasks.await(ctx, step); err != nil {
 			return
@@ -101,9 +101,9 @@ func (x *expirer) reportExpired(ctx context.Context) {
 		}
 
 		var more bool
-		err := x.tasks.await(ctx, func(t *turn) error {
-			return t.commit(note, func(w *writer) error {
-				more = x.logExpiries(w, &t.stall, from, to)
+		err := x.tasks.await(ctx, func(cs *criticalSection) error {
+			return cs.commit(note, func(w *writer) error {
+				more = x.logExpiries(w, &cs.stall, from, to)
 				return nil
 			})
 		})
@@ -171,7 +171,7 @@ func (n *Node) stripExpired(ctx context.Context, req coord.StripRequest) (more b
 		return nil
 	}
 
-	if err := n.tasks.run(ctx, 0, func(t *turn) error { return t.commit(removal, strip) }); err != nil {
+	if err := n.tasks.run(ctx, 0, func(cs *criticalSection) error { return cs.commit(removal, strip) }); err != nil {
 		return false, fmt.Errorf("strip expired values: %w", err)
 	}
 	return <-hasMore, nil

@@ -51,7 +51,7 @@ func (n *Node) raiseHorizon(ctx context.Context, h coord.Header, req *coord.Forg
 	if to <= n.horizon.current.Load() {
 		return nil
 	}
-	return n.tasks.run(ctx, h.Epoch, func(t *turn) error { return n.horizon.raise(t, to) })
+	return n.tasks.run(ctx, h.Epoch, func(cs *criticalSection) error { return n.horizon.raise(cs, to) })
 }
 
 // horizon is a Paxos promise for all stamped keys that end up to it.
@@ -68,9 +68,9 @@ func (h *horizon) load(db *pebble.DB, _ *writer) error {
 
 func (h *horizon) save(w *writer) { w.PutNumber(layout.HorizonKey, uint64(h.current.Load())) }
 
-func (h *horizon) raise(t *turn, to int64) error {
+func (h *horizon) raise(cs *criticalSection, to int64) error {
 	to = max(to, h.current.Load()) // Another call may have raised the horizon further meanwhile.
-	return t.commit(removal, func(w *writer) error {
+	return cs.commit(removal, func(w *writer) error {
 		w.PutNumber(layout.HorizonKey, uint64(to))
 		w.whenDurable(func() { h.current.Store(to) })
 		return nil
@@ -193,9 +193,9 @@ func (f *forgetter) work(ctx context.Context) (rest time.Duration, err error) {
 	}
 
 	keyspaces := req.Keyspaces
-	step := func(t *turn) error {
-		return t.commit(removal, func(w *writer) error {
-			keyspaces = f.stageBatch(w, &t.stall, keyspaces, req.Drop)
+	step := func(cs *criticalSection) error {
+		return cs.commit(removal, func(w *writer) error {
+			keyspaces = f.stageBatch(w, &cs.stall, keyspaces, req.Drop)
 			return nil
 		})
 	}

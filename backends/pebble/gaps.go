@@ -86,7 +86,7 @@ func (n *Node) checkGap(ctx context.Context, keyspace string, g *gaps.Gap) error
 		if !slices.Contains(n.gaps.Of(keyspace), g) {
 			return false, nil // A commit has split the gap since the listing took it.
 		}
-		return false, n.turn.checker.violated(at.Token, "a gap hides version %v", rec.head.Ballot())
+		return false, n.section.checker.violated(at.Token, "a gap hides version %v", rec.head.Ballot())
 	})
 }
 

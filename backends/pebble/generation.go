@@ -36,8 +36,8 @@ func (d *diskState) replace(w *writer, next diskstate.State) {
 }
 
 // commit stores a new state by itself.
-func (d *diskState) commit(t *turn, next diskstate.State) error {
-	return t.commit(fence, func(w *writer) error {
+func (d *diskState) commit(cs *criticalSection, next diskstate.State) error {
+	return cs.commit(fence, func(w *writer) error {
 		d.replace(w, next)
 		return nil
 	})
@@ -60,29 +60,29 @@ func (n *Node) CheckLostCommits(uuid string, synced uint64) {
 	}
 
 	// The loss is also stored, so that a restart does not give the vote back.
-	n.tasks.start(context.Background(), 0, func(t *turn) error {
+	n.tasks.start(context.Background(), 0, func(cs *criticalSection) error {
 		current := n.disk.State()
 		if current.UUID != s.UUID || !current.Lacks(synced) {
 			return nil // The disk has since been cleared, or a coordinator has accepted the loss.
 		}
 		next := current.Lose(former)
 		n.disk.Set(next) // The node must reject calls at once, even before the loss of commits is recorded on disk.
-		return n.disk.commit(t, next)
+		return n.disk.commit(cs, next)
 	})
 }
 
 // raiseGeneration serves a coord.RaiseGenerationRequest.
 func (n *Node) raiseGeneration(ctx context.Context, req coord.RaiseGenerationRequest) (uint64, error) {
-	raise := func(t *turn) error {
+	raise := func(cs *criticalSection) error {
 		current := n.disk.State()
-		next, err := current.Raise(req.Known, req.AtLeast, t.changed)
+		next, err := current.Raise(req.Known, req.AtLeast, cs.changed)
 		if next == current {
 			return err // The disk is older than expected, or needs no new generation.
 		}
-		if err := n.disk.commit(t, next); err != nil {
+		if err := n.disk.commit(cs, next); err != nil {
 			return err
 		}
-		t.changed = false
+		cs.changed = false
 		return nil
 	}
 	if err := n.tasks.run(ctx, 0, raise); err != nil {
@@ -94,8 +94,8 @@ func (n *Node) raiseGeneration(ctx context.Context, req coord.RaiseGenerationReq
 // clearOlder serves a coord.ClearRequest.
 func (n *Node) clearOlder(ctx context.Context, req coord.ClearRequest) (bool, error) {
 	var cleared bool
-	err := n.tasks.run(ctx, 0, func(t *turn) (err error) {
-		cleared, err = n.clearDisk(t, req.Below, req.UUID)
+	err := n.tasks.run(ctx, 0, func(cs *criticalSection) (err error) {
+		cleared, err = n.clearDisk(cs, req.Below, req.UUID)
 		return err
 	})
 	if err != nil {
@@ -106,7 +106,7 @@ func (n *Node) clearOlder(ctx context.Context, req coord.ClearRequest) (bool, er
 
 // clearDisk gives a disk whose generation is below a bound a new UUID, and reports whether it has that UUID.
 // All records go, with all that derives from them. The node's own state stays.
-func (n *Node) clearDisk(t *turn, below uint64, uuid string) (bool, error) {
+func (n *Node) clearDisk(cs *criticalSection, below uint64, uuid string) (bool, error) {
 	n.content.Lock()
 	defer n.content.Unlock()
 	s := n.disk.State()
@@ -118,9 +118,9 @@ func (n *Node) clearDisk(t *turn, below uint64, uuid string) (bool, error) {
 	}
 
 	// The data and the UUID change in one commit, so that an empty disk never votes under the old UUID.
-	err := t.commit(fence, func(w *writer) error {
+	err := cs.commit(fence, func(w *writer) error {
 		n.disk.replace(w, s.Clear(uuid)) // The disk loses its vote before the cache says that all keys are absent.
-		t.lose(w, lossOfEverything())
+		cs.lose(w, lossOfEverything())
 		return nil
 	})
 	return err == nil, err

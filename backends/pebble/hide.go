@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// Writes wait for a turn, so one turn visits at most maxHideVisits names, and adds at most maxHideRuns gaps.
+	// Writes wait while a task runs, so one task visits at most maxHideVisits names, and adds at most maxHideRuns gaps.
 	maxHideVisits = 512
 	maxHideRuns   = 16
 	// urgentReport is the number of names from which a report does not yield to the claims of transactions.
@@ -23,7 +23,7 @@ func (n *Node) hide(ctx context.Context, req coord.HideRequest) error {
 	for rest := req.Settled; len(rest) > 0; {
 		search := runSearch{index: n.names, keyspace: req.Keyspace, settled: rest}
 
-		// A trial reads the blocks that the turn needs. It also spares the turn if another report has come first.
+		// A trial reads the blocks that the task needs. It also spares the task if another report has come first.
 		trial := search
 		err := n.inSlot(ctx, req.Keyspace, coord.Header{}, func() error {
 			return trial.find(ctx, n.gaps.usable(req.Keyspace, n.opts.Wall), n.opts.Wall())
@@ -31,7 +31,7 @@ func (n *Node) hide(ctx context.Context, req coord.HideRequest) error {
 		if err == nil && len(trial.runs) > 0 {
 			search.settled = rest[:len(rest)-len(trial.settled)]
 			urgent := len(req.Settled) >= urgentReport
-			err = n.tasks.run(ctx, 0, func(t *turn) error { return n.addGaps(t, &search, urgent) })
+			err = n.tasks.run(ctx, 0, func(cs *criticalSection) error { return n.addGaps(cs, &search, urgent) })
 		}
 		if err != nil {
 			return fmt.Errorf("hide dead names: %w", err)
@@ -41,8 +41,9 @@ func (n *Node) hide(ctx context.Context, req coord.HideRequest) error {
 	return nil
 }
 
-// addGaps hides what a search finds. It needs a turn, so that no commit comes between the search and the gaps.
-func (n *Node) addGaps(t *turn, s *runSearch, urgent bool) error {
+// addGaps hides what a search finds. It runs in the critical section, so that no commit comes between the search and
+// the gaps.
+func (n *Node) addGaps(cs *criticalSection, s *runSearch, urgent bool) error {
 	if n.gaps.outdated(n.opts.Wall) {
 		n.gaps.Clear()
 		n.gaps.latestExpiry.Store(0)
@@ -55,7 +56,7 @@ func (n *Node) addGaps(t *turn, s *runSearch, urgent bool) error {
 	for _, run := range s.runs {
 		// A gap that grows fails the check of a transaction. One that has claimed its range must get through.
 		if urgent || !n.claims.Overlaps(s.keyspace, run.Interval) {
-			n.gaps.Add(s.keyspace, names.Entries(s.keyspace, run.Interval), run.names, t.tick().Clock)
+			n.gaps.Add(s.keyspace, names.Entries(s.keyspace, run.Interval), run.names, cs.tick().Clock)
 		}
 	}
 	return nil

@@ -46,9 +46,9 @@ func (x *indexer) work(ctx context.Context) (rest time.Duration, err error) {
 	for {
 		var read int64
 		var next []byte
-		err := x.tasks.await(ctx, func(t *turn) (err error) {
-			read, err = x.step(t)
-			next = lowestCursor(x.incomplete(t))
+		err := x.tasks.await(ctx, func(cs *criticalSection) (err error) {
+			read, err = x.step(cs)
+			next = lowestCursor(x.incomplete(cs))
 			return err
 		})
 		if len(next) == 0 && err == nil {
@@ -67,7 +67,7 @@ func (x *indexer) work(ctx context.Context) (rest time.Duration, err error) {
 }
 
 // incomplete returns the indexes that lack entries.
-func (x *indexer) incomplete(*turn) []index {
+func (x *indexer) incomplete(*criticalSection) []index {
 	return slices.DeleteFunc(slices.Clone(x.indexes), func(i index) bool { return len(i.next()) == 0 })
 }
 
@@ -80,13 +80,13 @@ func lowestCursor(indexes []index) (lowest []byte) {
 }
 
 // step commits the entries of the next records, and returns how many bytes it has read.
-func (x *indexer) step(t *turn) (read int64, err error) {
-	incomplete := x.incomplete(t)
+func (x *indexer) step(cs *criticalSection) (read int64, err error) {
+	incomplete := x.incomplete(cs)
 	if len(incomplete) == 0 {
 		return 0, nil
 	}
 
-	err = t.commit(rebuild, func(w *writer) error {
+	err = cs.commit(rebuild, func(w *writer) error {
 		records := 0
 		add := func(at coord.Position, stored []byte) (more bool) {
 			rec, err := decodeRecord(stored, x.records.intern)

@@ -13,7 +13,7 @@ import (
 func (n *Node) list(
 	ctx context.Context, h coord.Header, req *coord.ListRequest, claim coord.Claim,
 ) (coord.ScanPage, error) {
-	// Tenants and background work take turns, so that none of them can starve the others.
+	// Tenants and background work share the scan slots, so that none of them can starve the others.
 	owner := scanslots.Background
 	if req.ForClient {
 		owner = req.Keyspace

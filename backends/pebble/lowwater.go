@@ -99,5 +99,5 @@ func (n *Node) raiseLowWaterMarks(ctx context.Context, epoch uint64, marks []coo
 		}
 		return nil
 	}
-	return n.tasks.run(ctx, epoch, func(t *turn) error { return t.commit(fence, raise) })
+	return n.tasks.run(ctx, epoch, func(cs *criticalSection) error { return cs.commit(fence, raise) })
 }

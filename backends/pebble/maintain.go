@@ -17,7 +17,7 @@ const (
 )
 
 // maintain enforces deadlines and watches the disk until the node is closed. If the node fails, it ends all calls.
-// It is no job, and takes no turn, because it must go on while the committer waits for the disk.
+// It is no job, and stays out of the critical section, because it must go on while the committer waits for the disk.
 func (n *Node) maintain() {
 	expire := time.NewTicker(expireEvery)
 	defer expire.Stop()
@@ -119,11 +119,11 @@ func (c *nodeClock) heldSince(stored coord.Moment) time.Duration {
 const saveEvery = 5 * time.Second
 
 // saveProgress stores the numbers that change without a commit, unless the disk is full or the node has failed.
-func (n *Node) saveProgress(t *turn) error {
+func (n *Node) saveProgress(cs *criticalSection) error {
 	if n.db.failure() != nil {
 		return nil
 	}
-	return unlessFull(t.commit(bookkeeping, func(w *writer) error {
+	return unlessFull(cs.commit(bookkeeping, func(w *writer) error {
 		n.clock.save(w)
 		n.freed.save(w)
 		n.healer.save(w)

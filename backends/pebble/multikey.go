@@ -170,16 +170,16 @@ func (d *promiseDisk) Cover(key *coord.Position, cover acceptor.Cover) {
 	}
 }
 
-// openPromises serves a coord.PromisesRequest. It takes a turn, and writes nothing but a new epoch.
+// openPromises serves a coord.PromisesRequest. It runs in the critical section, and writes nothing but a new epoch.
 func (n *Node) openPromises(
 	ctx context.Context, h coord.Header, req coord.PromisesRequest,
 ) (coord.OpenPromises, error) {
 	var open coord.OpenPromises
-	list := func(t *turn) error {
+	list := func(cs *criticalSection) error {
 		if err := n.recheck(h); err != nil {
 			return err
 		}
-		now := t.tick().Clock
+		now := cs.tick().Clock
 		n.multiKey.RefuseUntil(now + min(req.RefuseFor, coord.MaxHoldTime))
 		open = n.multiKey.Open(now)
 		return nil

@@ -88,8 +88,8 @@ func TestNameIndexIsBuiltInSteps(t *testing.T) {
 				synctest.Wait()
 			}
 			step := func() {
-				err := n.tasks.run(t.Context(), 0, func(turn *turn) error {
-					_, err := n.indexer.step(turn)
+				err := n.tasks.run(t.Context(), 0, func(cs *criticalSection) error {
+					_, err := n.indexer.step(cs)
 					return err
 				})
 				if err != nil {

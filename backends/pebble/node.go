@@ -67,7 +67,7 @@ type Node struct {
 	// The calls in progress, and what they leave behind in memory.
 	calls     pendingCalls
 	tasks     tasks
-	turn      *turn // turn belongs to the committer while that runs, except for its statistics.
+	section   *criticalSection // section belongs to the committer while that runs, except for its statistics.
 	committer *committer
 	readers   *readerPool
 	snapshots snapshot.Table
@@ -144,7 +144,7 @@ func openNode(opts NodeOptions) (*Node, error) {
 	}
 	n.assemble(m)
 
-	err := n.turn.commit(fence, n.load)
+	err := n.section.commit(fence, n.load)
 	if err == nil {
 		err = n.space.Measure() // Until the first measurement, the disk counts as full.
 	}
@@ -305,7 +305,7 @@ func (n *Node) Heartbeat() coord.Heartbeat {
 	return coord.Heartbeat{
 		Incarnation: n.clock.incarnation, Clock: n.clock.now(), Wall: n.opts.Wall(), At: time.Now(),
 		Synced:     n.disk.State().Synced,
-		Degraded:   n.hasDamagedKeys() || n.turn.stall.stalled() > 0 || n.space.Full(),
+		Degraded:   n.hasDamagedKeys() || n.section.stall.stalled() > 0 || n.space.Full(),
 		SlowCommit: n.db.latency.Slow(),
 		CommitTime: n.db.latency.Expected(),
 	}
@@ -341,7 +341,7 @@ func (n *Node) Describe(ctx context.Context) (coord.NodeDescription, error) {
 		ID: n.opts.ID, UUID: disk.UUID, Version: n.opts.Version, Supports: n.opts.Supports,
 		Keys: n.records.count.Load(), Bytes: totals.Bytes, DiskUsedFraction: n.space.UsedFraction(),
 		Generation: disk.Generation, Epoch: n.epoch.current.Load(), Cluster: n.catalog.cluster(n.records.count.Load()),
-		Damaged: n.scrubber.DamagedSpans(), Stalled: n.turn.stall.stalled(),
+		Damaged: n.scrubber.DamagedSpans(), Stalled: n.section.stall.stalled(),
 		Space:          n.space.Space(),
 		ErasedBefore:   n.ledger.ErasedBefore(),
 		Indexes:        n.secondary.Progress(),
@@ -378,7 +378,7 @@ func (n *Node) close() error {
 	n.calls.scans.Close()
 	n.snapshots.EndAll()
 
-	_ = n.saveProgress(n.turn) // A failed write is not lost: n.db.files.failure returns the error afterwards.
+	_ = n.saveProgress(n.section) // A failed write is not lost: n.db.files.failure returns the error afterwards.
 	err := n.db.Close()
 	err = cmp.Or(n.db.files.failure(), err)
 	if space.IsFull(err) {
@@ -411,7 +411,7 @@ func (n *Node) Stats() coord.NodeStats {
 		Keys: n.records.count.Load(), DiskUsedFraction: n.space.UsedFraction(),
 		DiskFreeBytes: n.space.Free(), DiskFull: n.space.Check() != nil,
 
-		Commits: uint64(n.turn.commits.Load()), CommitTime: time.Duration(n.turn.commitNanos.Load()),
+		Commits: uint64(n.section.commits.Load()), CommitTime: time.Duration(n.section.commitNanos.Load()),
 
 		FileBytes: m.DiskSpaceUsage(), LogBytesWritten: m.WAL.BytesWritten,
 		Flushes: uint64(m.Flush.Count), Compactions: uint64(m.Compact.Count),
@@ -432,7 +432,7 @@ func (n *Node) Stats() coord.NodeStats {
 	s.KeyCache.Hits = n.records.cache.hits.Load()
 	s.KeyCache.Misses = n.records.cache.misses.Load()
 	s.WriteStalls = n.writeStalls.Load()
-	s.DiskStalled = n.turn.stall.stalled()
+	s.DiskStalled = n.section.stall.stalled()
 	s.SlowCommit = n.db.latency.Slow()
 	s.DamagedTables, s.CheckedTables = n.scrubber.Stats()
 	s.OpenPromises = n.multiKey.Len()

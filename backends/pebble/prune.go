@@ -32,7 +32,7 @@ func (n *Node) prune(ctx context.Context, h coord.Header, req coord.PruneRequest
 		records: n.records, names: n.names, catalog: n.catalog, pins: n.pins, space: n.space, wall: n.opts.Wall,
 		secondary: n.secondary, req: req,
 	}
-	prune := func(t *turn) error {
+	prune := func(cs *criticalSection) error {
 		// Under a later ring, the node may own the keys again.
 		if err := n.epoch.check(req.Topology.Epoch); err != nil {
 			return err
@@ -40,7 +40,7 @@ func (n *Node) prune(ctx context.Context, h coord.Header, req coord.PruneRequest
 		if err := n.recheck(h); err != nil {
 			return err
 		}
-		return step.run(t)
+		return step.run(cs)
 	}
 	if err := n.tasks.run(ctx, req.Topology.Epoch, prune); err != nil {
 		return coord.PruneResponse{}, fmt.Errorf("prune: %w", err)
@@ -69,7 +69,7 @@ func checkPrune(req *coord.PruneRequest) error {
 	return layout.CheckKey(req.Keyspace, req.Start)
 }
 
-// pruneStep is one call of Prune. It takes one turn, so no key changes between its visit and its drop.
+// pruneStep is one call of Prune. It is one task of the committer, so no key changes between its visit and its drop.
 type pruneStep struct {
 	records   *records
 	names     *nameIndex
@@ -88,21 +88,21 @@ type pruneStep struct {
 	kept    bool // kept is set if a visited key stays.
 }
 
-func (s *pruneStep) run(t *turn) (err error) {
+func (s *pruneStep) run(cs *criticalSection) (err error) {
 	req := &s.req
 	if req.Deleted || len(req.Spans) > 0 {
-		if err := s.checkCatalog(t); err != nil {
+		if err := s.checkCatalog(cs); err != nil {
 			return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 		}
 		scan := coord.ListRequest{Keyspace: req.Keyspace, Order: coord.ByName, Start: req.Start}
 		visit := func(at coord.Position, head []byte) (more bool, err error) {
-			t.stall.progress()
+			cs.stall.progress()
 			return s.visit(at, head)
 		}
 		if err := s.names.Walk(s.records.db, &scan, visit); err != nil {
 			return err
 		}
-		if err := s.commit(t); err != nil {
+		if err := s.commit(cs); err != nil {
 			return err
 		}
 	}
@@ -114,7 +114,7 @@ func (s *pruneStep) run(t *turn) (err error) {
 }
 
 // checkCatalog returns an error if the node's own catalog contradicts the request.
-func (s *pruneStep) checkCatalog(*turn) error {
+func (s *pruneStep) checkCatalog(*criticalSection) error {
 	req := &s.req
 	catalog := s.catalog
 	own := catalog.topology.Stamp
@@ -177,12 +177,12 @@ func (s *pruneStep) recordOf(at *coord.Position, head []byte) (record, error) {
 }
 
 // commit commits the drops as ordinary changes, which keeps everything right that is derived from the records.
-func (s *pruneStep) commit(t *turn) error {
+func (s *pruneStep) commit(cs *criticalSection) error {
 	if len(s.drops) == 0 {
 		return nil // A search needs no free space.
 	}
 
-	err := t.commit(removal, func(w *writer) error {
+	err := cs.commit(removal, func(w *writer) error {
 		for _, drop := range s.drops {
 			if err := w.stage(drop); err != nil {
 				return err

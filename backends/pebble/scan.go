@@ -114,7 +114,7 @@ func (s *records) visit(ctx context.Context, it *pebble.Iterator, first, end []b
 	return layout.Explain(it.Error()) // A damaged block also ends the loop, and must not pass for the end of the range.
 }
 
-// beginScan waits for the owner's turn (see package scanslots). The caller must call the returned function.
+// beginScan waits until the owner gets a scan slot (see package scanslots). The caller must call the returned function.
 func (n *Node) beginScan(ctx context.Context, owner string, h coord.Header) (end func(), err error) {
 	if err := n.calls.scans.Acquire(ctx, owner); err != nil {
 		return nil, fmt.Errorf("%w: %w", coord.ErrReplicaUnavailable, err)
@@ -148,7 +148,7 @@ func (n *Node) inSlot(ctx context.Context, owner string, h coord.Header, read fu
 	return n.epoch.check(h.Epoch) // Keys may have left the node during the scan, if the ring has changed.
 }
 
-// readPage calls fill in the owner's turn, and returns the page that fill has built with b.
+// readPage calls fill in a scan slot of the owner, and returns the page that fill has built with b.
 func (n *Node) readPage(
 	ctx context.Context, owner string, h coord.Header, b *pageBuilder, fill func() error,
 ) (page coord.ScanPage, err error) {

@@ -31,7 +31,8 @@ type builder struct {
 	stepBytes int
 }
 
-// work takes steps until all indexes are complete. They take turns, so that a small one does not wait for a large one.
+// work takes steps until all indexes are complete.
+// The steps go round robin, so that a small index does not wait for a large one.
 func (b *builder) work(ctx context.Context) (rest time.Duration, err error) {
 	pass := b.jobs.Begin("secondary_index")
 	for {
@@ -71,8 +72,9 @@ type indexedRecord struct {
 
 // step indexes the next keys, and returns the size of their values.
 //
-// Writes wait for a turn, so a trial reads and parses the values beforehand. The turn walks the names again, and reads
-// only what has changed since. So each record is indexed as it is in that turn, and from then on by its commits.
+// Writes wait for the critical section, so a trial reads and parses the values beforehand. The task walks the names
+// again, and reads only what has changed since. So each record is indexed as it is during that task, and from then on
+// by its commits.
 func (b *builder) step(ctx context.Context, x *secondary.Index, from secondary.Cursor) (read int64, err error) {
 	if err := rebuild.admit(b.space); err != nil {
 		return 0, err

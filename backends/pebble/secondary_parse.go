@@ -42,7 +42,7 @@ func (p *parsedValue) versionIn(x *secondary.Index, v *storedVersion) secondary.
 }
 
 // parseStored reads a key's record, and parses its value. It leaves the cache to the keys that clients use.
-// Outside of a turn, the result is right only if the key turns out not to have changed meanwhile.
+// Outside of the critical section, the result is right only if the key turns out not to have changed meanwhile.
 func (s *secondaryIndexes) parseStored(
 	indexes []*secondary.Index, key *coord.Position, buffer *[]byte,
 ) (rec record, parsed parsedValue, err error) {

@@ -160,7 +160,7 @@ func TestEntriesFollowEveryChangeBesideBuildsAndCrashes(t *testing.T) {
 	})
 }
 
-func TestBuildIndexesARecordAsItIsInItsTurn(t *testing.T) {
+func TestBuildIndexesARecordAsItIsInTheCriticalSection(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		n := openTestNode(t, NodeOptions{})
 		applyAll(t, n, "t", numbers(3*indexStepRecords/2), numbered)
@@ -171,7 +171,7 @@ func TestBuildIndexesARecordAsItIsInItsTurn(t *testing.T) {
 		holdCommitter(n, release)
 		written := make(chan error)
 		go func() { written <- apply(n, userKey(999), testVersion(2, document("a", "new", 0))).Err }()
-		time.Sleep(100 * time.Millisecond) // The second trial reads the old value, and its turn follows the write.
+		time.Sleep(100 * time.Millisecond) // The second trial reads the old value, and its task follows the write.
 		close(release)
 		must.Succeed(t, <-written)
 		awaitBuilds(t, n)
@@ -277,7 +277,7 @@ func TestArraysDivideABatch(t *testing.T) {
 	})
 }
 
-func TestLargeValueIsParsedBeforeItsTurn(t *testing.T) {
+func TestLargeValueIsParsedBeforeTheCriticalSection(t *testing.T) {
 	withIndex(t, indexOn("", "a"), func(t *testing.T, n *Node) {
 		release := make(chan error)
 		holdCommitter(n, release)

@@ -16,9 +16,9 @@ import (
 
 // holdCommits serves a coord.HoldRequest. It takes a snapshot, and returns while commits are still held back.
 func (n *Node) holdCommits(ctx context.Context, h coord.Header, req coord.HoldRequest) (coord.Moment, error) {
-	// The hold is a turn of the committer, so all queued writes wait.
+	// The hold occupies the committer's critical section, so all queued writes wait.
 	taken := make(chan coord.Moment, 1)
-	ended := n.tasks.start(ctx, h.Epoch, func(t *turn) error { return n.hold(ctx, t, h, req, taken) })
+	ended := n.tasks.start(ctx, h.Epoch, func(cs *criticalSection) error { return n.hold(ctx, cs, h, req, taken) })
 
 	select {
 	case at := <-taken:
@@ -35,7 +35,7 @@ func (n *Node) holdCommits(ctx context.Context, h coord.Header, req coord.HoldRe
 
 // hold takes a snapshot, sends its moment on taken, and blocks the committer until the release or the time limit.
 func (n *Node) hold(
-	ctx context.Context, t *turn, h coord.Header, req coord.HoldRequest, taken chan<- coord.Moment,
+	ctx context.Context, cs *criticalSection, h coord.Header, req coord.HoldRequest, taken chan<- coord.Moment,
 ) error {
 	// The task may have waited in the queue. Writes must not stop for a snapshot that nobody can use any more.
 	if err := cmp.Or(ctx.Err(), n.recheck(h)); err != nil {
@@ -45,7 +45,7 @@ func (n *Node) hold(
 		return coord.ErrPromisesOpen
 	}
 
-	mark := coord.NodeMark{Snapshot: req.Snapshot, At: t.tick()}
+	mark := coord.NodeMark{Snapshot: req.Snapshot, At: cs.tick()}
 	n.pins.NoteSnapshot(mark.At.Clock)
 	snap := &snapshot.Snapshot{
 		Snapshot: n.db.NewSnapshot(), Mark: mark, Indexed: !n.records.unindexed.Load(),
@@ -86,13 +86,13 @@ func (n *Node) closeSnapshot(ctx context.Context, req coord.CloseSnapshotRequest
 	if !req.Remember {
 		return nil
 	}
-	return n.tasks.run(ctx, 0, func(t *turn) error {
+	return n.tasks.run(ctx, 0, func(cs *criticalSection) error {
 		// An earlier call whose response was lost may have stored the mark.
 		if lineage, err := snapshot.Lineage(n.db, mark); err != nil || lineage != coord.LineageUnknown {
 			return err
 		}
 		return n.snapshots.Read(mark.Snapshot, func(snap *snapshot.Snapshot) error {
-			return t.commit(note, func(w *writer) error { return snapshot.Remember(n.db, w.Batch, snap.Mark) })
+			return cs.commit(note, func(w *writer) error { return snapshot.Remember(n.db, w.Batch, snap.Mark) })
 		})
 	})
 }

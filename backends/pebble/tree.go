@@ -83,7 +83,8 @@ func (h *hashTree) load(db *pebble.DB, w *writer) error {
 
 func (h *hashTree) save(*writer) {}
 
-// expireUpTo takes one step towards counting exactly the values before a position as expired. It needs a turn.
+// expireUpTo takes one step towards counting exactly the values before a position as expired.
+// It must run in the critical section .
 func (h *hashTree) expireUpTo(to expiry.Position) error {
 	reached, growth, err := h.expiries.Move(h.Cutoff(), to)
 	if err == nil {
@@ -101,12 +102,12 @@ func (h *hashTree) checkpoint(ctx context.Context) (rest time.Duration, err erro
 		written = w.Len()
 		return nil
 	}
-	step := func(t *turn) error {
+	step := func(cs *criticalSection) error {
 		// Until the expiry index is complete, the sizes may be wrong, and must not outlast a restart.
 		if !h.CheckpointDue() || h.records.unindexed.Load() {
 			return nil
 		}
-		return t.commit(rebuild, write)
+		return cs.commit(rebuild, write)
 	}
 
 	for {
@@ -151,7 +152,7 @@ func restAfter(ctx context.Context, err error) (rest time.Duration, _ error) {
 	if unlessFull(err) != nil {
 		return jobs.RetryAfter, err
 	}
-	// Deletions go on while the disk is full. Each of their commits would wake the job, whose turn would end a batch.
+	// Deletions go on while the disk is full. Each of their commits would wake the job, whose task would end a batch.
 	backoff.Sleep(ctx, jobs.RetryAfter)
 	return 0, nil
 }
@@ -276,7 +277,7 @@ func (h *hashTree) recountPart(
 	ctx context.Context, r *hashtree.Recount, part ring.Span, pace *recordPacer, hook recordHook,
 ) error {
 	var snapshot *pebble.Snapshot
-	err := h.tasks.await(ctx, func(*turn) error {
+	err := h.tasks.await(ctx, func(*criticalSection) error {
 		snapshot = h.records.db.NewSnapshot()
 		r.Cover(part.Last)
 		return nil

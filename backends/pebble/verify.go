@@ -124,11 +124,11 @@ func (c *checker) checkStored(e *entry) error {
 //
 // VerifyIndexes is for tests with little data: writes wait until it returns, and its errors name keys.
 func (n *Node) VerifyIndexes(ctx context.Context) error {
-	return n.tasks.run(ctx, 0, func(t *turn) error {
-		if len(n.indexer.incomplete(t)) > 0 {
+	return n.tasks.run(ctx, 0, func(cs *criticalSection) error {
+		if len(n.indexer.incomplete(cs)) > 0 {
 			return coord.ErrIndexIncomplete
 		}
-		return t.draft(func(rebuilt *writer) error {
+		return cs.draft(func(rebuilt *writer) error {
 			return cmp.Or(verifyIndexes(ctx, n.records, n.indexer.indexes, rebuilt), n.secondary.verify(ctx, rebuilt))
 		})
 	})

@@ -52,7 +52,7 @@ func (g *gate) meet(t *testing.T, f func(context.Context) error) error {
 
 // Creating a tenant, deleting one and changing the topology wait for each other, and see
 // each other's changes.
-func TestTenantsAndTopologyTakeTurns(t *testing.T) {
+func TestTenantsAndTopologyChangesAreSerialized(t *testing.T) {
 	const (
 		creates = `SELECT FROM topology FOR SHARE;
 			INSERT INTO tenants (id, replication_factor, created_at, updated_at, keyspace, since) VALUES ('low', 2, 0, 0, 'low', 0)`

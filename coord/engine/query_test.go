@@ -359,21 +359,21 @@ func TestQuery_StatusShowsAStuckBuild(t *testing.T) {
 	})
 }
 
-// busyCores is a coord.Scheduler that has no turn to give.
+// busyCores is a coord.Scheduler that has no CPU slot to give.
 type busyCores struct{}
 
 func (busyCores) Compute(context.Context, string, time.Time, int, func()) error {
 	return coord.ErrOverloaded
 }
 
-func TestQuery_LargeValuesAreParsedInTheTenantsTurn(t *testing.T) {
+func TestQuery_LargeValuesAreParsedInACPUSlot(t *testing.T) {
 	withDocuments(t, 3, nil, func(t *testing.T, d documents) {
 		d.put("d/0", strings.Repeat(" ", coord.CheapBytes)+`{}`)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		req := coord.QueryRequest{Tenant: cluster.Tenant, Scan: true, Limit: 1, Scheduler: busyCores{}}
 		if page, err := d.Queries.Query(ctx, req); !errors.Is(err, coord.ErrOverloaded) {
-			t.Errorf("without a turn, the query finds %q, with error %v", page.Keys, err)
+			t.Errorf("without a CPU slot, the query finds %q, with error %v", page.Keys, err)
 		}
 	})
 }

@@ -335,11 +335,11 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 
 // firstChoice returns the index of the connection that the first attempt of a call prefers.
 func (c *Client) firstChoice(call *call) uint32 {
-	turn := c.next.Add(1)
+	roundRobin := c.next.Add(1)
 	if call.home != 0 {
 		return call.home
 	}
-	return c.router.choose(call, turn)
+	return c.router.choose(call, roundRobin)
 }
 
 // attempt tries an operation once. Without contention, it prefers the connection at index first. Each retry prefers

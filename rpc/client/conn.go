@@ -101,7 +101,7 @@ var callOptions = append([]grpc.CallOption{grpc.ForceCodecV2(codec.New())}, size
 
 // downFor reports whether a call would fail at once, because the coordinator cannot be reached.
 func (cn *conn) downFor(c *call) bool {
-	// Only a stream marks a connection as down, so a client without one would try a dead address in each turn.
+	// Only a stream marks a connection as down, so a client without one would try a dead address again and again.
 	return cn.down.Load() != nil || (c.unary != nil && cn.cc.GetState() == connectivity.TransientFailure)
 }
 

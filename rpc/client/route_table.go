@@ -34,8 +34,8 @@ type routeTable struct {
 }
 
 type routeGroup struct {
-	members []uint32 // members are indexes of connections.
-	turn    atomic.Uint32
+	members  []uint32      // members are indexes of connections.
+	rotation atomic.Uint32 // rotation counts the calls, which go to the members round robin.
 }
 
 // newRouteTable returns a table of the groups that the connections have named, or nil if those are fewer than two.
@@ -72,13 +72,13 @@ func parseGroup(text string) (name string, tokens int, ok bool) {
 	return name, tokens, err == nil && name != "" && tokens >= 1 && tokens <= ring.MaxVirtualNodes
 }
 
-// route returns the index of the connection for a call with a token. turn is the index by round robin.
-func (t *routeTable) route(c *call, token ring.Token, turn uint32) uint32 {
+// route returns the index of the connection for a call with a token. roundRobin is the choice without routing.
+func (t *routeTable) route(c *call, token ring.Token, roundRobin uint32) uint32 {
 	conns := *t.conns
 	size := uint32(len(conns))
-	inTurn := turn % size
-	if !t.grouped[inTurn] && conns[inTurn].suits(c) {
-		return t.count(inTurn) // Without calls, the connection would never name its group.
+	regular := roundRobin % size
+	if !t.grouped[regular] && conns[regular].suits(c) {
+		return t.count(regular) // Without calls, the connection would never name its group.
 	}
 	takes := func(i uint32) bool { return t.hasRoom(i) && conns[i].suits(c) }
 
@@ -86,7 +86,7 @@ func (t *routeTable) route(c *call, token ring.Token, turn uint32) uint32 {
 	for _, at := range t.ring.Replicas(order[:0], token, groupsTried) {
 		group := &t.groups[at]
 		count := uint32(len(group.members))
-		first := group.turn.Add(1) % count
+		first := group.rotation.Add(1) % count
 		for i := range count {
 			if member := group.members[(first+i)%count]; takes(member) {
 				return t.count(member)
@@ -95,15 +95,17 @@ func (t *routeTable) route(c *call, token ring.Token, turn uint32) uint32 {
 	}
 
 	for i := range size {
-		if next := (inTurn + i) % size; takes(next) {
+		if next := (regular + i) % size; takes(next) {
 			return t.count(next)
 		}
 	}
-	return t.count(inTurn) // So many connections have failed that the others must exceed the bound.
+	return t.count(regular) // So many connections have failed that the others must exceed the bound.
 }
 
 // goRound returns the index of the connection for a call that is not routed. Such a call adds to the load too.
-func (t *routeTable) goRound(turn uint32) uint32 { return t.count(turn % uint32(len(t.grouped))) }
+func (t *routeTable) goRound(roundRobin uint32) uint32 {
+	return t.count(roundRobin % uint32(len(t.grouped)))
+}
 
 // callCost is what a call adds to a bucket. A bucket that gets loadPercent of a fair share drains as fast as it fills.
 func (t *routeTable) callCost() int64 { return 100 * int64(len(t.grouped)) }

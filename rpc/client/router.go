@@ -62,24 +62,24 @@ func (r *router) run(ctx context.Context) {
 	}
 }
 
-// choose returns the index of the connection for a call's first attempt. turn is the index by round robin.
-func (r *router) choose(c *call, turn uint32) uint32 {
+// choose returns the index of the connection for a call's first attempt. roundRobin is the choice without routing.
+func (r *router) choose(c *call, roundRobin uint32) uint32 {
 	table := r.table.Load()
 	if table == nil {
-		return turn
+		return roundRobin
 	}
 	if table.conns != r.conns.Load() {
 		r.changed.Notify() // DNS has added or removed an address.
-		return turn
+		return roundRobin
 	}
 
 	tenant, known := r.tenant(c.tenant)
 	if known && !c.began.Before(tenant.limitedUntil) {
 		if token, ok := c.token(tenant.rule); ok {
-			return table.route(c, token, turn)
+			return table.route(c, token, roundRobin)
 		}
 	}
-	return table.goRound(turn)
+	return table.goRound(roundRobin)
 }
 
 func (r *router) tenant(id string) (_ tenantRoute, known bool) {

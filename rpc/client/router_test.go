@@ -125,7 +125,7 @@ func TestNoConnectionGetsMuchMoreThanItsShare(t *testing.T) {
 	}
 }
 
-func TestConnectionWithoutAValidGroupKeepsItsTurn(t *testing.T) {
+func TestConnectionWithoutAValidGroupStaysInTheRoundRobin(t *testing.T) {
 	for _, text := range []string{
 		"", "group-3", "/150", "group-3/0", "group-3/-1", "group-3/4097", "group-3/99999999999999999999",
 		"group-3/1/1", strings.Repeat("g", 1<<20) + "/150",

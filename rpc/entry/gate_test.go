@@ -236,8 +236,9 @@ func TestPanicFreesTheLimits(t *testing.T) {
 	}
 }
 
-// A tenant without a byte rate is never refused unread, so only the turns keep its large requests from using all cores.
-func TestLargeRequestIsPreparedInTheTenantsTurn(t *testing.T) {
+// A tenant without a byte rate is never refused unread, so only the CPU slots keep its large requests from
+// using all cores.
+func TestLargeRequestIsPreparedInACPUSlot(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		g, err := New(Options{Engine: &Engine{Tenants: &instant{}}})
 		if err != nil {
@@ -248,11 +249,11 @@ func TestLargeRequestIsPreparedInTheTenantsTurn(t *testing.T) {
 			return g.Prepare(t.Context(), tenant, cost, func() error { return invalid })
 		}
 		busy := g.Limiter().Account("busy")
-		for busy.AwaitTurn(t.Context(), time.Now().Add(time.Second)) == nil {
-			defer busy.EndTurn()
+		for busy.AwaitCPUSlot(t.Context(), time.Now().Add(time.Second)) == nil {
+			defer busy.ReleaseCPUSlot()
 		}
 		if err := prepare("busy", coord.CheapBytes+1); !errors.Is(err, limit.ErrOverloaded) {
-			t.Errorf("a large request without a free turn: got %v, want an overload", err)
+			t.Errorf("a large request without a free CPU slot: got %v, want an overload", err)
 		}
 		if err := prepare("busy", coord.CheapBytes); !errors.Is(err, invalid) {
 			t.Errorf("a small request: got %v, want the error of its work", err)

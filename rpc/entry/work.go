@@ -54,21 +54,21 @@ func (t *Transaction) applyBudget(ctx context.Context, req *coord.TransactionReq
 	run := req.Run
 	deadline := req.Deadline
 	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
-		// A cheap run never waits. The budget asks for the tenant's turn at a CPU core once the run becomes costly.
-		hasTurn := false
-		awaitTurn := func() error {
-			err := memory.AwaitTurn(ctx, deadline)
-			hasTurn = err == nil
+		// A cheap run never waits. The budget asks for a CPU slot of the tenant once the run becomes costly.
+		hasSlot := false
+		awaitSlot := func() error {
+			err := memory.AwaitCPUSlot(ctx, deadline)
+			hasSlot = err == nil
 			return err
 		}
 		defer func() {
-			if hasTurn {
-				memory.EndTurn()
+			if hasSlot {
+				memory.ReleaseCPUSlot()
 			}
 		}()
 
 		// Each run has a new budget. Only Reread adds up, because it is charged when the transaction ends.
-		t.Budget = coord.Budget{Deadline: deadline, Reread: t.Budget.Reread, AwaitTurn: awaitTurn}
+		t.Budget = coord.Budget{Deadline: deadline, Reread: t.Budget.Reread, AwaitCPUSlot: awaitSlot}
 		if err := t.Budget.Spend(t.Cost); err != nil {
 			return nil, nil, err
 		}

@@ -2,7 +2,7 @@ package grpcapi
 
 import "sync"
 
-// share is a part of a stream's capacity, for operations that may wait long, for their tenant's turn or for locks.
+// share is a part of a stream's capacity, for operations that may wait long, for a CPU slot or for locks.
 // A full stream is not read, so without this bound such operations could hold up all others.
 //
 // A tenant gets more only while it holds less than is free. So one tenant gets half of the share, and leaves room for

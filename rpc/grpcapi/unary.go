@@ -83,7 +83,7 @@ func receive(ctx context.Context, c *entry.Call, decode func(any) error, message
 		return err
 	}
 	if c.Method == entry.Transact {
-		return nil // A transaction can have thousands of messages, so its handler checks them in the tenant's turn.
+		return nil // A transaction can have thousands of messages, so its handler checks them in a CPU slot.
 	}
 	return checkKnown(message.(proto.Message).ProtoReflect())
 }

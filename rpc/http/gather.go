@@ -173,7 +173,7 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 		return err
 	}
 	if o.Method == entry.Transact {
-		// Decoding takes the tenant's turn at the CPU, which a stranger must not be able to use up.
+		// Decoding takes a CPU slot of the tenant, which a stranger must not be able to use up.
 		if err := o.Caller.May(c.Tenant); err != nil {
 			return err
 		}

@@ -177,7 +177,7 @@ func (c *gatheredCall) query() *listing.Query {
 }
 
 // mayWait reports whether starting the call may block. A small transaction never does, and is decoded in turn with
-// the others so that a request decodes one at a time. A large one waits for the tenant's turn.
+// the others so that a request decodes one at a time. A large one waits for a CPU slot.
 func (c *gatheredCall) mayWait(limiter *limit.Limiter) bool {
 	if c.Transaction != nil {
 		return len(c.Transaction) > coord.CheapBytes

@@ -133,7 +133,7 @@ func updatedAt(version string) int64 {
 	return entry.Milliseconds(change.Timestamp)
 }
 
-// prepare decodes and validates the transaction, in the tenant's turn if the body is large.
+// prepare decodes and validates the transaction, in a CPU slot if the body is large.
 func (in *idempotentInput) prepare(ctx context.Context, gate *entry.Gate) (program *steps.Program, err error) {
 	err = gate.Prepare(ctx, in.Tenant, len(in.RawBody), func() (err error) {
 		program, err = in.compile(gate)

@@ -92,7 +92,7 @@ type Limiter struct {
 	busy     atomic.Int64 // busy counts the tenants with operations in flight.
 	window   window
 
-	turns     chan struct{} // turns is a semaphore that limits how much costly CPU work runs at once.
+	cpuSlots  chan struct{} // cpuSlots is a semaphore that limits how much costly CPU work runs at once.
 	overdrawn atomic.Bool   // overdrawn is set while one request may exceed its tenant's memory share.
 
 	measuring atomic.Bool  // measuring is set while the storage nodes are being asked how much tenants store.
@@ -112,7 +112,7 @@ func New(o Options) *Limiter {
 	if o.Of == nil {
 		o.Of = func(string) (coord.TenantLimits, bool) { return coord.TenantLimits{}, false }
 	}
-	l := &Limiter{opts: o, origin: time.Now(), overflow: newTenant(), turns: make(chan struct{}, allTurns())}
+	l := &Limiter{opts: o, origin: time.Now(), overflow: newTenant(), cpuSlots: make(chan struct{}, allCPUSlots())}
 	l.window.open(int64(o.MaxInFlight))
 	l.evicted.Store(-evictionInterval)
 	l.measured.Store(-int64(quotaInterval))
@@ -142,7 +142,7 @@ type tenant struct {
 	free     atomic.Int64 // free is the time until which the tenant is known to have no limits.
 	reloadAt atomic.Int64 // reloadAt is the earliest time at which the tenant's limits may be reloaded.
 
-	turns chan struct{} // turns is a semaphore for the tenant's costly CPU work, running or next in line.
+	cpuSlots chan struct{} // cpuSlots is a semaphore for the tenant's costly CPU work, running or next in line.
 
 	mu         sync.Mutex // mu guards the fields below.
 	own        coord.TenantLimits
@@ -159,7 +159,7 @@ type tenant struct {
 }
 
 func newTenant() *tenant {
-	return &tenant{lookedUp: math.MinInt64 / 2, limits: unlimited, turns: make(chan struct{}, tenantTurns())}
+	return &tenant{lookedUp: math.MinInt64 / 2, limits: unlimited, cpuSlots: make(chan struct{}, tenantCPUSlots())}
 }
 
 // Pass stands for an accepted operation. Leave ignores the zero Pass.
@@ -319,7 +319,7 @@ func (l *Limiter) evictIdle(now int64) {
 	}
 	l.tenants.Range(func(id, value any) bool {
 		t := value.(*tenant)
-		busy := t.inFlight.Load() > 0 || t.waiting.Load() > 0 || len(t.turns) > 0
+		busy := t.inFlight.Load() > 0 || t.waiting.Load() > 0 || len(t.cpuSlots) > 0
 		if busy || now-t.used.Load() <= int64(idle) {
 			return true
 		}

@@ -21,7 +21,7 @@ type backend struct {
 
 const service = time.Millisecond
 
-// do waits for its turn, and returns how long the operation took.
+// do waits until it is served, and returns how long the operation took.
 func (b *backend) do() time.Duration {
 	b.mu.Lock()
 	now := time.Now()

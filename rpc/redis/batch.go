@@ -316,11 +316,11 @@ func (j *job) end() {
 	j.done = true
 }
 
-// replyTo computes the reply for an operation that has ended, in the tenant's turn if that is costly.
+// replyTo computes the reply for an operation that has ended, in a CPU slot if that is costly.
 func (e *executor) replyTo(s runningStep) (reply resp.Reply) {
 	defer panics.Handle(func(fault error) { reply = e.internalError(fault) })
 	if s.costly() {
-		return s.replyInTurn(e)
+		return s.replyInCPUSlot(e)
 	}
 	return s.reply()
 }
@@ -353,7 +353,7 @@ func (s runningStep) costly() bool {
 	return reads && cost > coord.CheapBytes && !s.failed()
 }
 
-func (s runningStep) replyInTurn(e *executor) (reply resp.Reply) {
+func (s runningStep) replyInCPUSlot(e *executor) (reply resp.Reply) {
 	if failed := e.compute(s.operation.Began, func() { reply = s.reply() }); failed != nil {
 		return *failed
 	}

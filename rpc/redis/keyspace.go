@@ -101,7 +101,7 @@ func (s *session) Continue(list func()) {
 // Compute implements command.Keyspace.
 func (s *session) Compute(work func()) *resp.Reply { return s.compute(time.Now(), work) }
 
-// compute calls work when the CPU scheduler gives the tenant a turn. began is when the client's command
+// compute calls work once the tenant has a CPU slot. began is when the client's command
 // started. The result is an error reply, or nil.
 func (s *session) compute(began time.Time, work func()) *resp.Reply {
 	if err := s.gate.Compute(s.ctx, s.tenant, began, work); err != nil {

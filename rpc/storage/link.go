@@ -54,7 +54,7 @@ type link struct {
 	closed   bool
 	timer    *time.Timer
 	// outstanding counts the sent calls that the node has not answered, including calls that timed out.
-	// Short scans do not count, because a healthy node may let one wait long for its tenant's turn.
+	// Short scans do not count, because a healthy node may let one wait long for a scan slot.
 	outstanding int
 	waiting     time.Time // waiting is the time since which the node has had unanswered calls and has sent no reply.
 	hung        bool

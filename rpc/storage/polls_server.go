@@ -18,7 +18,7 @@ const (
 	// maxPolls limits the polls that one stream has open. A coordinator needs one for each watched tenant.
 	maxPolls = 1 << 17
 	// pollBatchBytes is the size at which a message of the stream is full. A larger page of changes ends early,
-	// so that a busy keyspace takes turns with the others.
+	// so that a busy keyspace cannot starve the others.
 	pollBatchBytes = 256 << 10
 	// maxUnsentBytes limits the changes that wait for a slow stream. Each further page has only one change.
 	maxUnsentBytes = 8 << 20

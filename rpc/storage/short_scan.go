@@ -136,8 +136,8 @@ func (c *Client) scanInProcess(ctx context.Context, h coord.Header, req coord.No
 	}
 }
 
-// startScan runs a short scan on another goroutine, because it may wait for its turn or for the disk. The result goes
-// to done. A panic or a shutdown fails the scan as it fails an RPC.
+// startScan runs a short scan on another goroutine, because it may wait for a scan slot or for the disk. The result
+// goes to done. A panic or a shutdown fails the scan as it fails an RPC.
 func (s *Server) startScan(scan func() error, done func(error)) {
 	s.workers.Go(func() {
 		var err error

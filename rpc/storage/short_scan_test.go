@@ -116,16 +116,16 @@ func TestPanicFailsAShortScan(t *testing.T) {
 
 func TestWaitingScansDelayNoRead(t *testing.T) {
 	var started atomic.Int64
-	turn := make(chan struct{})
+	slot := make(chan struct{})
 	client := startNode(t, listingWith(func(context.Context) error {
 		started.Add(1)
-		<-turn
+		<-slot
 		return nil
 	})).connect(Options{})
 
 	var listings sync.WaitGroup
 	defer listings.Wait()
-	defer close(turn)
+	defer close(slot)
 	for range defaultMaxOperations + 1 {
 		listings.Go(func() {
 			if _, err := coord.Ask(t.Context(), client, coord.Header{}, shortListing()); err != nil {

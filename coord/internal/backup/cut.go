@@ -88,7 +88,7 @@ func (s *Service) cut(ctx context.Context, bases []*coord.BackupMark) (*cut, err
 			return nil, err
 		}
 
-		// Each try may hold the writes twice as long as the one before, so that slow nodes get their turn.
+		// Each try may hold the writes twice as long as the one before, so that slow nodes can take part.
 		limit := min(min(max(holdPings*slowest, minHold), maxHold)<<(try-1), coord.MaxHoldTime)
 		c.pausePromises(ctx, s.options.Promises, limit)
 		if err := c.narrow(ctx); err != nil {

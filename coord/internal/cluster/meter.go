@@ -17,7 +17,7 @@ func (c *Cluster) ChargeScansTo(charge func(ctx context.Context, tenant string, 
 }
 
 // ScanForClient returns a scan of a tenant's current keys for a client's request, whose names all have the prefix.
-// The tenant is charged for the scan, and the scan takes the tenant's turns on the nodes.
+// The tenant is charged for the scan, and the scan takes the tenant's slots on the nodes.
 func (c *Cluster) ScanForClient(v *View, t *coord.Tenant, prefix string) *MemberScan {
 	span, withinPartition := t.Span(prefix)
 	s := v.scanOf(t, span)

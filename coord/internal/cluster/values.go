@@ -14,8 +14,8 @@ import (
 // valuePlan says which nodes send values with one page of a scan. The heads of all nodes decide which version of a
 // key counts, and any single holder of that version can supply the value.
 //
-// If every scanned node has every key, one node sends all values. Otherwise no node knows which keys are its turn. Each
-// then sends only the values that cost less than a further call, and MemberScan.FetchValues gets the others.
+// If every scanned node has every key, one node sends all values. Otherwise no node knows which values it should send.
+// Each then sends only the values that cost less than a further call, and MemberScan.FetchValues gets the others.
 type valuePlan struct {
 	source *Peer // source is the node that sends all values, or nil.
 	others coord.ValueFilter

@@ -35,7 +35,7 @@ func (j *Job) Purge(ctx context.Context, v *cluster.View, peers []*cluster.Peer,
 func (j *Job) CleanUp(ctx context.Context, v *cluster.View, peers []*cluster.Peer) []error {
 	walks, errs := j.walkAll(ctx, v, peers, func(w *walk) error { return w.cleanUp(ctx) })
 	for i, w := range walks {
-		if errs[i] == nil { // The nodes take turns, because concurrent changes of the topology would conflict.
+		if errs[i] == nil { // One node goes at a time, because concurrent changes of the topology would conflict.
 			errs[i] = w.explain(w.confirm(ctx))
 		}
 	}

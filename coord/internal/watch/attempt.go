@@ -22,12 +22,12 @@ type attempt struct {
 
 	begun  bool // begun is set once the consumer has got an update.
 	resync bool // resync is that of the last update.
-	// heard is when the watch has last had an update. Waits for a turn or for the tenant's rate postpone it.
+	// heard is when the watch has last had an update. Waits for a permit or for the tenant's rate postpone it.
 	heard time.Time
 	aged  time.Time // aged is when rest has last called follower.ageSent.
 }
 
-// step runs a step of the watch in the tenant's turn, and ends the turn with the watch's batch.
+// step runs a step of the watch with a permit, and releases the permit at the end of the watch's batch.
 func (a *attempt) step(ctx context.Context) error {
 	w := a.watch
 	if err := a.wake(ctx); err != nil {
@@ -39,8 +39,8 @@ func (a *attempt) step(ctx context.Context) error {
 		return err
 	}
 	if w.follower.drained() {
-		a.turn.batches++
-		goesOn := w.listsAtOnce() && a.turn.batches < listedPerTurn
+		a.permit.batches++
+		goesOn := w.listsAtOnce() && a.permit.batches < listedPerPermit
 		if !goesOn {
 			a.rest()
 		}
@@ -57,7 +57,7 @@ func (a *attempt) step(ctx context.Context) error {
 	return a.send(coord.TenantUpdate{Err: errSilent})
 }
 
-// wake waits for a turn, unless the tenant has one, and ends the watch's rest.
+// wake waits for a permit, unless the tenant has one, and ends the watch's rest.
 func (a *attempt) wake(ctx context.Context) error {
 	w := a.watch
 	in := forChanges
@@ -69,7 +69,7 @@ func (a *attempt) wake(ctx context.Context) error {
 	}
 
 	queued := time.Now()
-	if err := a.turn.take(ctx, in); err != nil {
+	if err := a.permit.take(ctx, in); err != nil {
 		return err
 	}
 	a.heard = a.heard.Add(time.Since(queued))
@@ -77,9 +77,9 @@ func (a *attempt) wake(ctx context.Context) error {
 	return nil
 }
 
-// rest ends the turn, and frees what only a busy watch needs.
+// rest releases the permit, and frees what only a busy watch needs.
 func (a *attempt) rest() {
-	a.turn.end()
+	a.permit.release()
 	w := a.watch
 	if !w.follower.idle() {
 		return // The feed must remember the failed reads, or their retries would never ask all replicas.
@@ -143,13 +143,13 @@ func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
 }
 
 // pause waits for the tenant's rate in the middle of a batch. Any number of tenants may wait so, and therefore they
-// keep neither a turn nor many values.
+// keep neither a permit nor many values.
 func (a *attempt) pause(ctx context.Context) error {
 	wait := a.stream.pauseOf(a.id)
 	if wait == nil {
 		return ctx.Err()
 	}
-	a.turn.end()
+	a.permit.release()
 	a.watch.feed.setResting(a.watch, true)
 	wait(ctx)
 	return a.wake(ctx)

@@ -32,9 +32,9 @@
 // filter, and continues with the new one. The watch itself asks the node for what lies between its position and there.
 //
 // A stream carries such a watch for each of many tenants, and follows the catalog to start and end them. Each tenant
-// keeps its own resume token, so that none holds back another. The tenants take turns (see queues), and hold little
-// memory in between. A stream reports a deletion only if the catalog records it for the keyspace of the consumer's
-// token, and always before a key of a successor (see streamedTenant).
+// keeps its own resume token, so that none holds back another. A tenant works only while it holds one of a few permits
+// (see queues), and keeps little memory without one. A stream reports a deletion only if the catalog records it for the
+// keyspace of the consumer's token, and always before a key of a successor (see streamedTenant).
 //
 // The command "make test PART=watch" tests this package.
 package watch

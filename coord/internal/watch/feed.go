@@ -79,7 +79,7 @@ func (f *feed) fail(fault error) {
 	f.audiences.wakeAll()
 }
 
-// setResting notes whether a watch is without a turn. While all watches rest, the feed keeps few values and
+// setResting notes whether a watch is without a permit. While all watches rest, the feed keeps few values and
 // changes, because a coordinator may have such a feed for each of its tenants.
 func (f *feed) setResting(w *watch, resting bool) {
 	f.mu.Lock()

@@ -24,7 +24,7 @@ type follower struct {
 	logs  map[uint64]*followedLog // logs has the position in each node's change log, by diskKey of the node's disk.
 	// alone is set if one replica is a quorum, so a version may be in only one node's log.
 	alone bool
-	turns uint64 // turns counts the pages that were read from all logs.
+	pages uint64 // pages counts the pages that were read from all logs.
 
 	sealed   batch      // sealed has the keys that must be read before the resume token advances to sealedAt.
 	sealedAt checkpoint // sealedAt is how far the logs had been read when the batch was sealed.
@@ -56,8 +56,8 @@ type lockedKey struct {
 
 type followedLog struct {
 	at uint64 // The watch has read the node's change log up to this position.
-	// turn is follower.turns as of the log's last page.
-	turn uint64
+	// lastPage is follower.pages as of the log's last page.
+	lastPage uint64
 	// settled is the position in the resume token, which stays behind at while the node may hold a stranded version.
 	settled uint64
 	// leaving is set while a migration removes the node. done is set once the log of a leaving node has been read up
@@ -148,10 +148,10 @@ func (f *follower) follow(r *followedRing, ends map[uint64]coord.ChangesPage) bo
 	return r.coveredWithout(absent)
 }
 
-// logsInTurn returns the logs, beginning with the one that has waited longest for its next page.
-func (f *follower) logsInTurn() []uint64 {
+// logsInRotation returns the logs, beginning with the one that has waited longest for its next page.
+func (f *follower) logsInRotation() []uint64 {
 	ids := slices.AppendSeq(make([]uint64, 0, len(f.logs)), maps.Keys(f.logs))
-	slices.SortFunc(ids, func(a, b uint64) int { return cmp.Compare(f.logs[a].turn, f.logs[b].turn) })
+	slices.SortFunc(ids, func(a, b uint64) int { return cmp.Compare(f.logs[a].lastPage, f.logs[b].lastPage) })
 	return ids
 }
 
@@ -164,8 +164,8 @@ func (f *follower) read(id uint64, page *coord.ChangesPage, wanted func(key stri
 		}
 	}
 	l.at = page.Next
-	f.turns++
-	l.turn = f.turns
+	f.pages++
+	l.lastPage = f.pages
 	if l.leaving && !page.More && page.Epoch >= f.epoch {
 		l.done = true
 	}

@@ -90,7 +90,7 @@ const maxStreamedLogs = 100_000
 // countLogs notes how many change logs a watch is about to follow, and fails if streams would then follow too many.
 // Any other watch has a request of its own, and so counts for the limits on connections.
 func (h *Hub) countLogs(w *watch, logs int) error {
-	if !w.takesTurns {
+	if !w.needsPermit {
 		return nil
 	}
 	h.mu.Lock()

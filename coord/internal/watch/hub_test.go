@@ -10,8 +10,8 @@ import (
 
 func TestStreamsFollowALimitedNumberOfLogs(t *testing.T) {
 	h := New(nil, nil, nil, 0)
-	first := &watch{takesTurns: true}
-	second := &watch{takesTurns: true}
+	first := &watch{needsPermit: true}
+	second := &watch{needsPermit: true}
 	for _, step := range []struct {
 		watch *watch
 		logs  int
@@ -33,7 +33,7 @@ func TestRestingFeedKeepsFewValuesAndChanges(t *testing.T) {
 	f := newFeed(New(nil, nil, nil, 0), "shop", "shop")
 	log := &tail{feed: f}
 	f.tails[1] = log
-	watches := [2]*watch{{takesTurns: true}, {takesTurns: true}}
+	watches := [2]*watch{{needsPermit: true}, {needsPermit: true}}
 	for _, w := range watches {
 		f.audiences.add(w, f.tails)
 		f.active++

@@ -12,7 +12,8 @@ type announced struct {
 	version coord.Ballot
 	reports int
 	pause   *time.Timer
-	// wanted is unset if only watches that take turns await the version. They are woken, and read in their turn.
+	// wanted is unset if only watches that need a permit await the version.
+	// They are woken, and read once they have one.
 	wanted bool
 }
 
@@ -33,11 +34,11 @@ func (f *feed) report(c *coord.KeyChange) bool {
 			switch {
 			case w.lastKey == c.Key && includes(&w.lastVersion, c.Version, f.hub.wall) && w.repeats < minWindow:
 				w.repeats++
-			case cached, w.behind.Load(): // A read for a watch that is behind would be evicted before its turn.
+			case cached, w.behind.Load(): // A read for a watch that is behind would be evicted before its use.
 				w.signal()
 			case len(w.wake) == 0: // The feed reads no keys for a watch that has not reacted to its last signal.
 				awaited = true
-				wanted = wanted || !w.takesTurns
+				wanted = wanted || !w.needsPermit
 			}
 		}
 	}

@@ -29,7 +29,7 @@ type streamedTenant struct {
 	stream  *stream
 	id      string
 	changed chan struct{} // changed (capacity 1) says that the id's record has changed.
-	turn    turn
+	permit  permit
 
 	// stream.mu guards the next three fields.
 	started   bool
@@ -45,7 +45,7 @@ type streamedTenant struct {
 
 func newStreamedTenant(s *stream, id string, token []byte) *streamedTenant {
 	return &streamedTenant{
-		stream: s, id: id, changed: make(chan struct{}, 1), turn: turn{queues: &s.queues},
+		stream: s, id: id, changed: make(chan struct{}, 1), permit: permit{queues: &s.queues},
 		token: token, retry: backoff.Backoff{First: retryMin, Limit: retryMax},
 	}
 }
@@ -155,7 +155,7 @@ func (t *streamedTenant) fail(ctx context.Context, err error) {
 		return
 	}
 
-	t.turn.forfeit()
+	t.permit.forfeit()
 	_ = t.send(coord.TenantUpdate{Err: err}) // A broken connection also fails the heartbeat.
 	backoff.Wait(ctx, t.retry.Next(), t.changed)
 }
@@ -163,7 +163,7 @@ func (t *streamedTenant) fail(ctx context.Context, err error) {
 // send passes a message of the id to the consumer.
 func (t *streamedTenant) send(u coord.TenantUpdate) error {
 	u.Tenant = t.id
-	if err := t.turn.keepDuring(func() error { return t.stream.send(u) }); err != nil {
+	if err := t.permit.keepDuring(func() error { return t.stream.send(u) }); err != nil {
 		return err
 	}
 	t.heldUp = u.Err != nil
@@ -183,8 +183,8 @@ func (t *streamedTenant) watch(ctx context.Context, tenant *coord.Tenant) error 
 	if wait := s.pauseOf(t.id); wait != nil {
 		wait(ctx) // A tenant in debt must not escape its pause through a new stream.
 	}
-	defer t.turn.end()
-	if err := t.turn.take(ctx, t.firstQueue(tenant)); err != nil {
+	defer t.permit.release()
+	if err := t.permit.take(ctx, t.firstQueue(tenant)); err != nil {
 		return err
 	}
 
@@ -202,7 +202,7 @@ func (t *streamedTenant) watch(ctx context.Context, tenant *coord.Tenant) error 
 		return fmt.Errorf("%w: tenant %q was deleted and created again", coord.ErrTenantNotFound, t.id)
 	}
 
-	w.takesTurns = true
+	w.needsPermit = true
 	a.watch = w
 	a.heard = time.Now()
 	return w.run(ctx, a.step)

@@ -49,13 +49,13 @@ type watch struct {
 	audience *audience
 	behind   atomic.Bool // behind is set while changes stay in the logs, because the next batch has no room.
 
-	// takesTurns is set for one of the many watches of a stream (see streamedTenant). Such a watch reads keys only in
-	// its turns, and sends one batch before it takes the next.
-	takesTurns  bool
+	// needsPermit is set for one of the many watches of a stream (see streamedTenant). Such a watch reads keys only
+	// while it has a permit, and sends one batch before it takes the next.
+	needsPermit bool
 	countedLogs int // countedLogs is the watch's share of Hub.streamedLogs.
 
 	// feed.mu guards the next five fields.
-	resting bool // resting is set while a watch that takes turns is idle or paused.
+	resting bool // resting is set while a watch that needs a permit is idle or paused.
 	// lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
 	lastKey     string
 	lastVersion coord.Head
@@ -203,8 +203,8 @@ func (w *watch) step(ctx context.Context) error {
 	if err := w.follow(ctx); err != nil {
 		return err
 	}
-	// Thousands of tenants may wait for their next turn, so each must hold no more than one batch of keys.
-	if w.takesTurns && !w.follower.drained() {
+	// Thousands of tenants may wait for their next permit, so each must hold no more than one batch of keys.
+	if w.needsPermit && !w.follower.drained() {
 		return w.update()
 	}
 
@@ -316,15 +316,15 @@ func (w *watch) tenantIsGone() bool {
 	return w.hub.cluster.Catalog().KnownDeleted(w.keyspace)
 }
 
-// read passes new entries of the nodes' change logs to follower.read, while the next batch has room. The logs take
-// turns, so that each position advances, and so that the replicas' reports of one change share a read of the key.
+// read passes new entries of the nodes' change logs to follower.read, while the next batch has room. The logs are read
+// round robin, so that each position advances, and so that the replicas' reports of one change share a read of the key.
 func (w *watch) read(ctx context.Context) error {
 	f := w.follower
 	w.unread = nil
-	turns := f.logsInTurn()
-	for len(turns) > 0 && w.hasRoom() {
-		id := turns[0]
-		turns = turns[1:]
+	rotation := f.logsInRotation()
+	for len(rotation) > 0 && w.hasRoom() {
+		id := rotation[0]
+		rotation = rotation[1:]
 		page, err := w.feed.read(ctx, w, id, f.logs[id].at)
 		switch {
 		case errors.Is(err, coord.ErrChangesForgotten):
@@ -338,11 +338,11 @@ func (w *watch) read(ctx context.Context) error {
 				w.credit -= listedPerChange * (len(f.next.keys) - before)
 			}
 			if page.More {
-				turns = append(turns, id)
+				rotation = append(rotation, id)
 			}
 		}
 	}
-	w.behind.Store(len(turns) > 0)
+	w.behind.Store(len(rotation) > 0)
 	return ctx.Err()
 }
 

@@ -202,7 +202,7 @@ func TestKV_NewNameInAGapIsListed(t *testing.T) { insertSplitsGap.run(t) }
 func tokenMovesBetweenScans(restarts bool) scenario {
 	return scenario{singleNode(), func(c *cluster.Cluster) {
 		scans := 0
-		turn := make(chan struct{}, 1)
+		exclusive := make(chan struct{}, 1)
 		moveAway := func(from string) {
 			if scans == 3 && restarts {
 				c.Node("n1").Restart()
@@ -215,8 +215,8 @@ func tokenMovesBetweenScans(restarts bool) scenario {
 			reportSettled(c, from, c.Node("n1").Head(from))
 		}
 		around := func(ctx context.Context, req coord.ListRequest, send cluster.ListFunc) (coord.ScanPage, error) {
-			turn <- struct{}{}
-			defer func() { <-turn }()
+			exclusive <- struct{}{}
+			defer func() { <-exclusive }()
 			scans++
 			if scans <= 4 {
 				moveAway(req.Prefix)

@@ -125,10 +125,10 @@ func (l *link) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (
 	return encoded.Read(req, result)
 }
 
-// reply is the encoded response to a call, with its turn.
+// reply is the encoded response to a call, with its place in the sequence.
 type reply struct {
 	message []byte
-	turn    *turn
+	place   *place
 }
 
 func (l *link) Do(call *coord.Call) {
@@ -140,11 +140,11 @@ func (l *link) Do(call *coord.Call) {
 	}
 
 	kind := call.Kind // The node may respond when the call is its owner's again.
-	requestTurn := l.requests.next(kind)
+	requestPlace := l.requests.next(kind)
 	serve := func(_ context.Context, p *nodeProcess) reply {
 		replied := make(chan reply, 1)
 		respond := func(message []byte) { replied <- reply{message, l.responses.next(kind)} }
-		requestTurn.deliver(func() { net.wire.ServeCall(p.replica(), operation, respond) })
+		requestPlace.deliver(func() { net.wire.ServeCall(p.replica(), operation, respond) })
 		return <-replied
 	}
 
@@ -163,7 +163,7 @@ func (l *link) Do(call *coord.Call) {
 			}
 			return net.wire.ReadReply(call, got.message)
 		})
-		got.turn.deliver(func() { call.Finish(err) })
+		got.place.deliver(func() { call.Finish(err) })
 	})
 }
 

@@ -55,8 +55,8 @@ func (c *Cluster) NewNode() *Node {
 		ID: fmt.Sprint("n", len(c.nodes)+1), Supports: c.config.Supports, cluster: c, files: vfs.NewCrashableMem(),
 	}
 	n.host = n.ID
-	n.Zone = inTurn(c.config.Zones, len(c.nodes))
-	n.VirtualNodes = c.config.VirtualNodes * max(inTurn(c.config.Weights, len(c.nodes)), 1)
+	n.Zone = cyclic(c.config.Zones, len(c.nodes))
+	n.VirtualNodes = c.config.VirtualNodes * max(cyclic(c.config.Weights, len(c.nodes)), 1)
 	c.nodes = append(c.nodes, n)
 	c.hosts.Store(n.host, n)
 	c.mu.Unlock()
@@ -82,8 +82,8 @@ func (c *Cluster) nodeAt(target coord.StorageNode) (n *Node, known bool) {
 	return n, known
 }
 
-// inTurn returns element i of the endless repetition of some values, or zero if there are none.
-func inTurn[T any](values []T, i int) (value T) {
+// cyclic returns element i of the endless repetition of some values, or zero if there are none.
+func cyclic[T any](values []T, i int) (value T) {
 	if len(values) > 0 {
 		value = values[i%len(values)]
 	}

@@ -12,39 +12,39 @@ import (
 // could swap a prepare with its release, but not their responses. That leaves a promise which only a recovery ends.
 //
 // A message that is slower than a later one is still overtaken. The zero value is ready for concurrent use.
-type sequence struct{ last atomic.Pointer[turn] }
+type sequence struct{ last atomic.Pointer[place] }
 
-// turn is the place of a message in a sequence. The nil turn is that of a message which needs no order.
-type turn struct {
+// place is where a message stands in a sequence. The nil place is that of a message which needs no order.
+type place struct {
 	sent      time.Time
 	previous  <-chan struct{} // previous is closed when the instant's message before, if any, is delivered.
 	delivered chan struct{}
 }
 
-// next returns the turn of a request or a response that is sent now.
-func (s *sequence) next(kind coord.CallKind) *turn {
+// next returns the place of a request or a response that is sent now.
+func (s *sequence) next(kind coord.CallKind) *place {
 	if kind == coord.CallHead || kind == coord.CallRead {
 		return nil
 	}
-	t := &turn{sent: time.Now(), delivered: make(chan struct{})}
-	before := s.last.Swap(t)
-	if before != nil && before.sent.Equal(t.sent) {
-		t.previous = before.delivered
+	p := &place{sent: time.Now(), delivered: make(chan struct{})}
+	before := s.last.Swap(p)
+	if before != nil && before.sent.Equal(p.sent) {
+		p.previous = before.delivered
 	}
-	return t
+	return p
 }
 
 // deliver hands over a message that has arrived, after the one before.
-func (t *turn) deliver(handOver func()) {
-	if t == nil {
+func (p *place) deliver(handOver func()) {
+	if p == nil {
 		handOver()
 		return
 	}
 
-	defer close(t.delivered)
-	if t.previous != nil {
+	defer close(p.delivered)
+	if p.previous != nil {
 		select {
-		case <-t.previous:
+		case <-p.previous:
 		case <-time.After(time.Nanosecond): // The instant is over, so the message before is late or lost.
 		}
 	}

@@ -160,7 +160,7 @@ var lockedKeysAreInTheirNewPlaces = indexed(cluster.Config{AlwaysLock: true}, "r
 
 func TestQuery_LockedKeysAreInTheirNewPlaces(t *testing.T) { lockedKeysAreInTheirNewPlaces.run(t) }
 
-// One node misses a transaction, and one or both of the others keep its lock. The nodes take turns, because a page
+// One node misses a transaction, and one or both of the others keep its lock. Each node plays each role, because a page
 // asks one for entries, one for a digest, and may spare the third.
 var oneMarkIsEnough = indexed(cluster.Config{AlwaysLock: true}, "rank", func(c *cluster.Cluster) {
 	for i := range 6 {

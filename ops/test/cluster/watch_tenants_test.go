@@ -227,7 +227,7 @@ func expectPrompt(c *cluster.Cluster, copies *cluster.Copies, tenant *coord.Tena
 	expect(c, "the copy of "+tenant.ID+" has "+key, copies.Has(tenant.ID, key), true)
 }
 
-// More tenants are unreachable than there are turns.
+// More tenants are unreachable than there are permits.
 func TestWatch_UnreachableTenantsHoldUpNoOther(t *testing.T) {
 	scenario{steadyCluster(), func(c *cluster.Cluster) {
 		var unreachable []*coord.Tenant
@@ -265,7 +265,7 @@ func TestWatch_UnreachableTenantsHoldUpNoOther(t *testing.T) {
 
 func TestWatch_PausedTenantsHoldUpNoOther(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
-		const limited = 20 // That is more than the turns for listings.
+		const limited = 20 // That is more than the permits for listings.
 		for i := range limited {
 			openShop(c, fmt.Sprint("shop-", i), 3, 1)
 		}

@@ -276,11 +276,11 @@ func listMinority(w *world, value string) {
 // betweenScans lets a transaction read y twice between its two scans of the folder. While y has the value that was
 // read, the folder has only d/1. The function change runs after y has changed again.
 func betweenScans(w *world, limit int, change func()) {
-	turns := map[string]chan struct{}{"d/": make(chan struct{}), "y": make(chan struct{})}
-	w.a.turns.Store(&turns)
+	gates := map[string]chan struct{}{"d/": make(chan struct{}), "y": make(chan struct{})}
+	w.a.gates.Store(&gates)
 	scan := func(prefix string) {
 		for range w.Nodes() {
-			turns[prefix] <- struct{}{}
+			gates[prefix] <- struct{}{}
 		}
 		time.Sleep(moment)
 	}
@@ -295,8 +295,8 @@ func betweenScans(w *world, limit int, change func()) {
 	scan("y")
 	w.b.put("y", "later")
 	change()
-	close(turns["d/"])
-	close(turns["y"])
+	close(gates["d/"])
+	close(gates["y"])
 	if found := seen(); found["y"] == "meanwhile" {
 		expect(w, "the snapshot", fmt.Sprint(found), "map[d/1:a y:meanwhile]")
 	}
@@ -326,13 +326,13 @@ func (r tapped) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) 
 	return cluster.AroundListings(ctx, r.Replica, h, req, r.list)
 }
 
-// list waits for the turn of the request's prefix, if the prefix has turns.
+// list waits at the gate of the request's prefix, if the prefix has one.
 func (r tapped) list(
 	ctx context.Context, req coord.ListRequest, send cluster.ListFunc,
 ) (coord.ScanPage, error) {
-	if turns := r.tap.turns.Load(); turns != nil && (*turns)[req.Prefix] != nil {
+	if gates := r.tap.gates.Load(); gates != nil && (*gates)[req.Prefix] != nil {
 		select {
-		case <-(*turns)[req.Prefix]:
+		case <-(*gates)[req.Prefix]:
 		case <-ctx.Done():
 		}
 	}

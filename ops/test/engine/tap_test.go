@@ -15,7 +15,7 @@ type tap struct {
 	mu    sync.Mutex
 	rules []*rule
 
-	turns    atomic.Pointer[map[string]chan struct{}] // See tapped.Scan.
+	gates    atomic.Pointer[map[string]chan struct{}] // See tapped.Scan.
 	ignorant atomic.Bool                              // See tapped.Catalog.
 	short    atomic.Bool                              // short limits the pages of scans by name to one key.
 	catalogs sync.Map

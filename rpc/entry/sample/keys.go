@@ -39,7 +39,7 @@ type Keys struct {
 
 type shard struct {
 	mu      sync.Mutex
-	windows [2]window // The current and the previous window take turns.
+	windows [2]window // The current and the previous window swap places.
 }
 
 type window struct {

@@ -23,7 +23,7 @@ import (
 const (
 	// maxQueueBytes limits the lines that wait. As many more may be on their way to the output.
 	maxQueueBytes = 8 << 20
-	// chunkBytes is about the most that one call of the output gets, so that its other users can take turns.
+	// chunkBytes is about the most that one call of the output gets, so that its other users need not wait long.
 	chunkBytes = 64 << 10
 	// gatherTime is how long a line waits for others to share a call of the output.
 	gatherTime = 20 * time.Millisecond

@@ -2691,7 +2691,7 @@ type ScanRequest struct {
 	Brief         bool     `protobuf:"varint,18,opt,name=brief,proto3" json:"brief,omitempty"`                             // The response may have brief instead of items.
 	Delimiter     string   `protobuf:"bytes,19,opt,name=delimiter,proto3" json:"delimiter,omitempty"`                      // With brief, the node may leave a folder after its first live key.
 	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
-	ForClient     bool     `protobuf:"varint,20,opt,name=for_client,json=forClient,proto3" json:"for_client,omitempty"`    // The scan takes the turns of its keyspace, and not those of background work.
+	ForClient     bool     `protobuf:"varint,20,opt,name=for_client,json=forClient,proto3" json:"for_client,omitempty"`    // The scan takes the slots of its keyspace, and not those of background work.
 	MaxVisited    uint32   `protobuf:"varint,21,opt,name=max_visited,json=maxVisited,proto3" json:"max_visited,omitempty"` // If not 0, the page ends once ScanResponse.visited has reached this number.
 	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // the transaction of a coord.Claim
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds

@@ -9,7 +9,7 @@ const (
 )
 
 // A transaction on a Pipeline stream has at most TransactionElements comparisons and steps, whose encoding has at most
-// TransactionBytes. So little work needs no turn at the CPU, and does not hold up the stream's other operations.
+// TransactionBytes. So little work needs no CPU slot, and does not hold up the stream's other operations.
 const (
 	TransactionElements = 128
 	TransactionBytes    = 16 << 10

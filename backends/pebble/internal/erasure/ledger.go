@@ -225,11 +225,11 @@ func (l *Ledger) Erased(b *layout.Batch, cut Cut, segments []Segment) {
 	}
 }
 
-// Due returns the dirty segments whose turn has come, in order.
+// Due returns the dirty segments whose scheduled time has come, in order.
 //
-// The turns are spread evenly over a period, and depend only on the wall clock, so that a restart delays none.
-// A segment that has only just become dirty skips its turn. The rest of the deadline is left for the work and for
-// waiting, such as for a backup.
+// These times are spread evenly over a period, and depend only on the wall clock, so that a restart delays none.
+// A segment that has only just become dirty waits for the next period. The rest of the deadline is left for the work
+// and for waiting, such as for a backup.
 func (l *Ledger) Due() (due []Segment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -243,9 +243,9 @@ func (l *Ledger) Due() (due []Segment) {
 		}
 		since := time.Unix(0, l.segments[s].wall)
 		phase := period / tokenSegments * time.Duration(s)
-		lastTurn := now.Add(-phase).Truncate(period).Add(phase)
+		scheduled := now.Add(-phase).Truncate(period).Add(phase)
 		clockWentBack := since.Sub(now) > leastAge // Then the segment's age is unknown.
-		if lastTurn.Sub(since) > leastAge || clockWentBack {
+		if scheduled.Sub(since) > leastAge || clockWentBack {
 			due = append(due, s)
 		}
 	}

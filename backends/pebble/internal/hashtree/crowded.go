@@ -32,7 +32,7 @@ func (l *leaf) mostKeys() (keys int64) {
 }
 
 // staysDivided reports whether two adjacent leaves have too many keys to be merged. The margin keeps a leaf from being
-// divided and merged in turns. The ring's edges need the memory more.
+// divided and merged again and again. The ring's edges need the memory more.
 func (c *counts) staysDivided(a, b *leaf) bool {
 	capacity := c.capacity(max(len(a.entries), len(b.entries)))
 	return c.entries <= c.limits.MaxEntries && a.mostKeys()+b.mostKeys() > capacity/2

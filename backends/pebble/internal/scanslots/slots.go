@@ -62,7 +62,7 @@ func New() *Slots {
 	return s
 }
 
-// Acquire waits for the owner's turn, or fails with ErrFull, ErrClosed or the error of ctx.
+// Acquire waits until the owner gets a slot, or fails with ErrFull, ErrClosed or the error of ctx.
 // After a success, the caller must call Release.
 func (s *Slots) Acquire(ctx context.Context, owner string) error {
 	s.mu.Lock()
@@ -157,7 +157,7 @@ func (s *Slots) start(q *queue) {
 	s.running++
 }
 
-// finish frees a slot of a queue, and gives the slot to the scan whose turn it is.
+// finish frees a slot of a queue, and gives the slot to the scan that is next.
 func (s *Slots) finish(q *queue) {
 	q.running--
 	s.running--
@@ -177,7 +177,7 @@ func (s *Slots) finish(q *queue) {
 
 // next returns the queue that gets a free slot, or nil.
 func (s *Slots) next() *queue {
-	// In a rotation with thousands of tenants, repair and backups would time out before their turn.
+	// In a rotation with thousands of tenants, repair and backups would time out before they got a slot.
 	if q := s.queues[Background]; q != nil && q.running == 0 && q.place != nil {
 		return q
 	}

@@ -52,8 +52,8 @@ func (n *node) fill() (owners []string) {
 	return owners
 }
 
-// expectTurn ends a scan of the owner ended, and checks who gets its slot.
-func (n *node) expectTurn(ended, next string) {
+// expectNext ends a scan of the owner ended, and checks who gets its slot.
+func (n *node) expectNext(ended, next string) {
 	n.t.Helper()
 	n.started = nil
 	n.Release(ended)
@@ -83,14 +83,14 @@ func TestOneBusyOwnerMakesNobodyWait(t *testing.T) {
 	}
 }
 
-func TestTenantsTakeTurns(t *testing.T) {
+func TestTenantsGetSlotsInRotation(t *testing.T) {
 	withNode(t, func(n *node) {
 		last := n.fill()[0]
 		n.arrive(n.t.Context(), "a", 50)
 		n.arrive(n.t.Context(), "b", 2)
 		n.arrive(n.t.Context(), "c", 1)
 		for _, next := range []string{"a", "b", "c", "a", "b", "a", "a"} {
-			n.expectTurn(last, next)
+			n.expectNext(last, next)
 			last = next
 		}
 	})
@@ -103,7 +103,7 @@ func TestLongScansWinNoLargerShare(t *testing.T) {
 		n.arrive(n.t.Context(), "long", 10)
 		n.arrive(n.t.Context(), "short", 10)
 		for range 5 {
-			n.expectTurn("short", "short")
+			n.expectNext("short", "short")
 		}
 	})
 }
@@ -116,10 +116,10 @@ func TestBackgroundWorkKeepsOneSlotAmongManyTenants(t *testing.T) {
 		}
 		n.arrive(n.t.Context(), Background, 10)
 
-		n.expectTurn(fillers[0], Background)
-		n.expectTurn(fillers[1], "tenant0")
-		n.expectTurn(Background, Background)
-		n.expectTurn(fillers[2], "tenant1")
+		n.expectNext(fillers[0], Background)
+		n.expectNext(fillers[1], "tenant0")
+		n.expectNext(Background, Background)
+		n.expectNext(fillers[2], "tenant1")
 	})
 }
 

@@ -37,7 +37,7 @@ type pair struct {
 	reads     atomic.Int64                  // likewise
 	lags      atomic.Bool                   // all operations wait half a second at c1
 	saturated atomic.Bool                   // reads and plain writes wait for varying times at both coordinators
-	turns     atomic.Int64                  // the operations that have waited because of that
+	delayed   atomic.Int64                  // the operations that have waited because of that
 	throttled atomic.Bool                   // c2 refuses reads at once, as if the tenant's rate were used up there
 	lastRead  atomic.Pointer[string]        // the key of the last read at either coordinator
 }
@@ -58,26 +58,26 @@ func (e counted) parts() (*entry.Engine, *realengine.Coordinator) {
 
 func (e counted) StartWrite(ctx context.Context, r coord.WriteRequest, w coord.Waiter) {
 	e.pair.writes.Add(1)
-	e.pair.inTurn(r.Key, func() { e.inner.KV.StartWrite(ctx, r, w) })
+	e.pair.afterDelay(r.Key, func() { e.inner.KV.StartWrite(ctx, r, w) })
 }
 
 func (e counted) StartRead(ctx context.Context, r coord.ReadRequest, w coord.Waiter) {
 	e.pair.reads.Add(1)
-	e.pair.inTurn(r.Key, func() { e.Transactions.StartRead(ctx, r, w) })
+	e.pair.afterDelay(r.Key, func() { e.Transactions.StartRead(ctx, r, w) })
 }
 
 // StartUpdate delays the response instead of the start, so that a retry finds the change made.
 func (e counted) StartUpdate(ctx context.Context, r coord.UpdateRequest, done func(coord.UpdateResult, error)) {
 	e.pair.writes.Add(1)
 	e.Transactions.StartUpdate(ctx, r, func(result coord.UpdateResult, err error) {
-		e.pair.inTurn(r.Key, func() { done(result, err) })
+		e.pair.afterDelay(r.Key, func() { done(result, err) })
 	})
 }
 
 // busyKey is a key whose operations wait at c1, as if c2 always got the key's lock first.
 const busyKey = "busy"
 
-func (p *pair) inTurn(key string, step func()) {
+func (p *pair) afterDelay(key string, step func()) {
 	switch {
 	case key == busyKey:
 		time.AfterFunc(4*time.Second, step)
@@ -141,7 +141,7 @@ func (e saturable) delay(step func()) {
 		return
 	}
 	delays := []time.Duration{900, 2100, 1400, 100, 1900, 500, 2400, 1100, 350, 1700, 1300}
-	time.AfterFunc(delays[int(e.pair.turns.Add(1))%len(delays)]*time.Millisecond, step)
+	time.AfterFunc(delays[int(e.pair.delayed.Add(1))%len(delays)]*time.Millisecond, step)
 }
 
 func withPair(t *testing.T, test func(*testing.T, *pair)) {

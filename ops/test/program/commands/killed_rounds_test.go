@@ -52,11 +52,11 @@ func killDuringTransfers(t *testing.T, backups int) {
 	b.load.Run(4, time.Millisecond, b.load.Transfers(b.client, bankAccounts).Excusing(always))
 
 	// A kill may spoil the backup beside it, and need not hit a round.
-	for turn := 0; len(b.backups) < backups || b.recoveries == 0; turn++ {
-		if turn == 10+backups {
-			t.Fatalf("%d kills have led to %d backups and %v recoveries", turn, len(b.backups), b.recoveries)
+	for kills := 0; len(b.backups) < backups || b.recoveries == 0; kills++ {
+		if kills == 10+backups {
+			t.Fatalf("%d kills have led to %d backups and %v recoveries", kills, len(b.backups), b.recoveries)
 		}
-		victim := b.Nodes[turn%len(b.Nodes)]
+		victim := b.Nodes[kills%len(b.Nodes)]
 		b.load.Await(10, time.Minute)
 		b.backUpDuring(func() { b.kill(victim) })
 		b.backUpDuring(func() { victim.Start() })

@@ -46,7 +46,7 @@ type death struct {
 // A burst is burstLength requests on the same accounts, burstSize at a time, so that transfers share commits.
 const burstLength, burstSize = 64, 16
 
-// maxBursts is how many bursts compete for the accounts. More coordinators than that take turns.
+// maxBursts is how many bursts compete for the accounts. More coordinators than that alternate.
 const maxBursts = 3
 
 // bankThrough moves amounts between accounts through a client and Redis in one burst, and checks

@@ -105,11 +105,11 @@ func TestSharedCallsHaveTheLimitsOfTheirTenants(t *testing.T) {
 	})
 }
 
-func TestSharedCallsWaitOnlyForTheirOwnTenantsTurn(t *testing.T) {
+func TestSharedCallsWaitOnlyForTheirOwnTenantsCPUSlots(t *testing.T) {
 	withTenants(t, []string{"a:write:"}, func(s *site, c *httpClient) {
 		account := s.gate.Limiter().Account("b")
-		for account.AwaitTurn(s.Context(), time.Now().Add(time.Second)) == nil {
-			defer account.EndTurn()
+		for account.AwaitCPUSlot(s.Context(), time.Now().Add(time.Second)) == nil {
+			defer account.ReleaseCPUSlot()
 		}
 		step := fmt.Sprintf(`{"kind":"KIND_WRITE","key":"k","value":%q}`, costlyValue)
 		costly := `"op":"transact","transaction":{"then":[` + step + `]}`

@@ -28,7 +28,7 @@ func transactOverHTTP(s *site, steps ...string) result {
 
 func readStep(key string) string { return fmt.Sprintf(`{"kind":"KIND_READ","key":%q}`, key) }
 
-func TestOnlyCostlyWorkWaitsForTheTenantsTurn(t *testing.T) {
+func TestOnlyCostlyWorkWaitsForACPUSlot(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		c.do("SADD", "large", costlyValue)
 		c.do("SET", "text", costlyValue[:2000])
@@ -39,8 +39,8 @@ func TestOnlyCostlyWorkWaitsForTheTenantsTurn(t *testing.T) {
 		c.do("SCRIPT", "LOAD", cheap)
 		c.do("SCRIPT", "LOAD", grows)
 		account := s.gate.Limiter().Account(cluster.Tenant)
-		for account.AwaitTurn(s.Context(), time.Now().Add(time.Second)) == nil {
-			defer account.EndTurn()
+		for account.AwaitCPUSlot(s.Context(), time.Now().Add(time.Second)) == nil {
+			defer account.ReleaseCPUSlot()
 		}
 		c.expect("INCR n -> 1", "SADD small a -> 1", "SMEMBERS small -> [a]", "RENAME n m -> OK")
 		c.expectReply(eval(cheap, "a"), "1")
@@ -85,7 +85,7 @@ func TestCostlyUpdatesLeaveTheSharedGoroutines(t *testing.T) {
 		for _, c := range []struct {
 			key            string
 			cost, held     int
-			inline, inTurn bool
+			inline, inSlot bool
 		}{
 			{"small", 0, 0, true, false},
 			{"small", 2 * coord.CheapBytes, 0, false, true},
@@ -99,8 +99,8 @@ func TestCostlyUpdatesLeaveTheSharedGoroutines(t *testing.T) {
 			}, func(coord.State, time.Time) (coord.Mutation, any) {
 				stack := string(debug.Stack())
 				inline := strings.Contains(stack, ".Done(")
-				inTurn := strings.Contains(stack, ".Compute(")
-				if held := s.gate.Limiter().Bytes(); inline != c.inline || inTurn != c.inTurn || held != int64(c.held) {
+				inSlot := strings.Contains(stack, ".Compute(")
+				if held := s.gate.Limiter().Bytes(); inline != c.inline || inSlot != c.inSlot || held != int64(c.held) {
 					t.Errorf("%+v: the function holds %d bytes, and runs in\n%s", c, held, stack)
 				}
 				return coord.Mutation{}, "ran"

@@ -23,7 +23,7 @@ export class Coordinators {
   contention: Contention;
   readonly #names: Name[];
   #all: Coordinator[];
-  #turn = Math.floor(Math.random() * 2 ** 20);
+  #roundRobin = Math.floor(Math.random() * 2 ** 20);
   /** The lookups and probes under way. */
   readonly #pending = new Set<Promise<void>>();
   /** Whether calls no longer wait for the first lookups. */
@@ -61,7 +61,7 @@ export class Coordinators {
     const healthy = candidates.filter((each) => each.healthy);
     if (healthy.length === 0) return candidates.reduce((a, b) => (a.avoidedUntil <= b.avoidedUntil ? a : b));
     const usable = healthy.some((each) => !each.slow) ? healthy.filter((each) => !each.slow) : healthy;
-    return favorite && usable.includes(favorite) ? favorite : usable[this.#turn++ % usable.length]!;
+    return favorite && usable.includes(favorite) ? favorite : usable[this.#roundRobin++ % usable.length]!;
   }
 
   /** Reports whether every coordinator is avoided, and belongs to one of some configured addresses. */

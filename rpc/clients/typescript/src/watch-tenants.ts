@@ -95,8 +95,8 @@ export async function* watchTenants(
       // Heartbeats get here too, so a backlog is retried even if all tenants are idle.
       let waiting = 0;
       for (const [tenant, backlog] of backlogs) {
-        const turnEnds = performance.now() + PATIENCE;
-        while (backlog.ready && performance.now() < turnEnds) {
+        const yieldAt = performance.now() + PATIENCE;
+        while (backlog.ready && performance.now() < yieldAt) {
           const update = await backlog.take();
           scope.throwIfAborted();
           if (update.resumeToken) tokens.set(tenant, update.resumeToken);

@@ -17,8 +17,8 @@ coordinators = [
 ]
 
 
-def request(turn, method, path, body=None):
-    connection = coordinators[turn % len(coordinators)]
+def request(number, method, path, body=None):
+    connection = coordinators[number % len(coordinators)]
     connection.request(method, "/v1/tenants/default/keys" + path, body, headers)
     response = connection.getresponse()
     text = response.read().decode()

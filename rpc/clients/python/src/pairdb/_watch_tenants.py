@@ -92,8 +92,8 @@ class _TenantsWatch:
 
                 # Heartbeats get here too, so a backlog is retried even if all tenants are idle.
                 for tenant, backlog in list(self._backlogs.items()):
-                    turn_ends = monotonic() + _PATIENCE_SECONDS
-                    while backlog.events and backlog.retry_at <= monotonic() < turn_ends:
+                    yield_at = monotonic() + _PATIENCE_SECONDS
+                    while backlog.events and backlog.retry_at <= monotonic() < yield_at:
                         update = await backlog.take()
                         if update.resume_token:
                             self._tokens[tenant] = update.resume_token

@@ -11,11 +11,11 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
-func TestTenantsTakeTurns(t *testing.T) {
+func TestTenantsShareTheCPUSlots(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		l := New(Options{})
 		var running sync.WaitGroup
-		for _, tenant := range slices.Repeat([]string{"a", "b", "c"}, 20*tenantTurns()) {
+		for _, tenant := range slices.Repeat([]string{"a", "b", "c"}, 20*tenantCPUSlots()) {
 			running.Go(func() {
 				err := l.Compute(t.Context(), tenant, time.Now().Add(time.Hour), 1, func() { time.Sleep(time.Second) })
 				if err != nil {
@@ -24,8 +24,8 @@ func TestTenantsTakeTurns(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		if len(l.turns) != allTurns() {
-			t.Errorf("%d turns are in progress, want %d", len(l.turns), allTurns())
+		if len(l.cpuSlots) != allCPUSlots() {
+			t.Errorf("%d CPU slots are taken, want %d", len(l.cpuSlots), allCPUSlots())
 		}
 		if err := l.Compute(t.Context(), "other", time.Now().Add(8*time.Second), 0, func() {}); err != nil {
 			t.Errorf("a tenant has waited behind the waiting work of other tenants: %v", err)
@@ -34,8 +34,8 @@ func TestTenantsTakeTurns(t *testing.T) {
 			t.Error("work has overtaken the tenant's waiting work")
 		})
 		running.Wait()
-		if !errors.Is(err, ErrOverloaded) || l.Bytes() != 0 || len(l.turns) != 0 {
-			t.Errorf("got %v, and %d bytes and %d turns are held", err, l.Bytes(), len(l.turns))
+		if !errors.Is(err, ErrOverloaded) || l.Bytes() != 0 || len(l.cpuSlots) != 0 {
+			t.Errorf("got %v, and %d bytes and %d CPU slots are held", err, l.Bytes(), len(l.cpuSlots))
 		}
 	})
 }
