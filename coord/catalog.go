@@ -212,18 +212,18 @@ type CatalogSummary struct {
 	Checksum uint64
 }
 
-// ChangeMark is a position in a metadata store's log of changed tenant records. The zero value is no position.
-type ChangeMark struct {
+// ChangePosition is a position in a metadata store's log of changed tenant records. The zero value is no position.
+type ChangePosition struct {
 	Number int64
 	Nonce  int64 // Nonce is random, because a store that has gone back in time uses a number again.
 }
 
-// RecordChanges is what has changed in a metadata store since a ChangeMark.
+// RecordChanges is what has changed in a metadata store since a ChangePosition.
 type RecordChanges struct {
-	Mark ChangeMark // Mark is the end of the log. It is zero in an empty store, or a dump without a log.
-	// Complete is false if the log lacks the given mark, or if a record has vanished. Records is then empty.
+	End ChangePosition // End is the end of the log. It is zero in an empty store, or a dump without a log.
+	// Complete is false if the log lacks the given position, or if a record has vanished. Records is then empty.
 	Complete bool
-	Records  []TenantRecord // Records are sorted by id, and at least as new as Mark.
+	Records  []TenantRecord // Records are sorted by id, and at least as new as End.
 }
 
 // Restoration writes a topology and tenant records back to a metadata store that has lost them.

@@ -27,7 +27,9 @@
 //   - The horizon is the time up to which a storage node may have dropped stamped keys (ForgetRequest).
 //   - A gap is an interval of dead names that the listings of a storage node skip (HideRequest).
 //   - A term is the ordered encoding of a JSON field's value. A secondary index (Index) has an entry for each term of a
-//     key, or a mark if the terms are unknown (MarkedKey).
+//     key. A key whose terms the index cannot show is opaque (OpaqueKey).
+//   - A mark identifies the snapshots of a backup, on which the next backup can build (BackupMark, NodeMark).
+//   - A low-water mark is a timestamp that the new versions in a range of the ring must exceed (LowWaterMark).
 //   - A request has its turn when it is first among those that wait for the same key or lease.
 //   - A CPU slot is the right to use a core for costly work (Scheduler). A scan slot is the right to run a scan on a
 //     storage node.

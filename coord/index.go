@@ -15,7 +15,7 @@ const (
 	MaxIndexesPerKey = 16
 	MaxIndexFields   = 4
 	MaxAlternatives  = 32   // MaxAlternatives bounds the values of the condition "in".
-	MaxMarks         = 1024 // MaxMarks bounds ScanPage.Marks.
+	MaxOpaqueKeys    = 1024 // MaxOpaqueKeys bounds ScanPage.Opaque.
 )
 
 // TenantPattern selects present and future tenants: by an id, or by the beginning of their ids and a "*".
@@ -126,7 +126,7 @@ type IndexProgress struct {
 	Complete bool
 	Done     float64 // Done estimates which part of the build is finished, from 0 to 1.
 	Keys     int64   // Keys counts the keys that have entries so far.
-	Crowded  int64   // Crowded counts the keys that have a mark instead, which every query reads.
+	Crowded  int64   // Crowded counts the keys that are opaque instead. Every query reads them.
 	Bytes    int64   // Bytes is the size of the entries, as quotas count it.
 	Stuck    string  // Stuck is why the last step of the build has failed, or empty. It names no key and no value.
 }
@@ -154,7 +154,7 @@ func (n *NodeState) Index(id IndexID) IndexOnNode {
 	return state
 }
 
-// IndexRequest is a brief listing of the entries of a secondary index, with the marks of the same instant.
+// IndexRequest is a brief listing of the entries of a secondary index, with the opaque keys of the same instant.
 // It fails with ErrIndexIncomplete if the node lacks the definition, or has not built the index for the keyspace.
 //
 // Prefix is the concrete prefix (see Index.PrefixOf). Entries take the place of names: the keys of the items, of After
@@ -182,8 +182,8 @@ func EntryName(terms, key string) string { return terms + "\x00" + key }
 // KeyOfEntry returns the key in a result of EntryName. No key contains NUL.
 func KeyOfEntry(name string) string { return name[strings.LastIndexByte(name, 0)+1:] }
 
-// MarkedKey is a key whose terms a node's entries do not show.
-type MarkedKey struct {
+// OpaqueKey is a key whose terms a node's entries do not show.
+type OpaqueKey struct {
 	Position
 	Locked bool // Locked is false if the key is crowded (see term.Entries), or its record is damaged.
 }

@@ -105,9 +105,9 @@ func ReceiptKey(idempotencyKey string) string { return receiptPrefix + idempoten
 // IsReceiptKey reports whether a key is a result of ReceiptKey. Stamped keys are among these.
 func IsReceiptKey(key string) bool { return strings.HasPrefix(key, receiptPrefix) }
 
-// RequestMark begins the argument of ReceiptKey for the record of a request on one key (see ClusterStore).
-// No transaction's idempotency key may begin with RequestMark.
-const RequestMark = "\x01key\x02"
+// RequestPrefix begins the argument of ReceiptKey for the record of a request on one key (see ClusterStore).
+// No transaction's idempotency key may begin with RequestPrefix.
+const RequestPrefix = "\x01key\x02"
 
 // EndsByAge reports whether a version is a receipt or an idempotency record without an expiry time or a Stamp.
 // It ends when a storage node has held the version for the idempotency TTL, in the node's running time.

@@ -112,8 +112,9 @@ type CatalogStore interface {
 	// TenantRecords lists at most limit records of existing and deleted tenants, in byte order of the ids.
 	// The first record has the lowest id that is not below from.
 	TenantRecords(ctx context.Context, from string, limit int) ([]TenantRecord, error)
-	// ChangedRecords returns the records that have changed since a mark. The log has the last MaxCatalogPage changes.
-	ChangedRecords(ctx context.Context, since ChangeMark) (RecordChanges, error)
+	// ChangedRecords returns the records that have changed since a position.
+	// The log has the last MaxCatalogPage changes.
+	ChangedRecords(ctx context.Context, since ChangePosition) (RecordChanges, error)
 	// Restore writes r's topology and tenant records in one transaction, and adds deleted tenants to DeletedKeyspaces.
 	// The call fails with ErrMigrationConflict unless the stored topology version is r.Replaces.
 	Restore(ctx context.Context, r Restoration) error

@@ -111,8 +111,8 @@ type MigrationProgress struct {
 	Bytes int64 `json:"bytes"` // Bytes is the size of the copied values.
 	// Part estimates the fraction, from 0 to 1, of the copy that is done.
 	Part float64 `json:"part"`
-	// MarksMoved is set once the new replicas have stored the timestamps that new versions must exceed (LowWaterMark).
-	MarksMoved bool `json:"marks_moved,omitempty"`
+	// LowWaterMoved is set once the new replicas have stored the low-water marks (see LowWaterMark).
+	LowWaterMoved bool `json:"marks_moved,omitempty"`
 	// After is the position after which the migration continues to copy keys.
 	After *Position `json:"after,omitempty"`
 	// Waiting describes what the migration waits for, or is empty.

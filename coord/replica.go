@@ -188,7 +188,7 @@ type SizesRequest struct {
 func (r SizesRequest) Check() error { return checkCount("keyspaces", len(r.Keyspaces), MaxSizes) }
 
 // LowWaterMarksRequest durably raises the low-water marks (see Call.LowWaterMark) of ranges to at least the given
-// timestamps, and returns all marks in the order of ranges. Each returned mark is at least the highest ballot
+// timestamps, and returns all low-water marks in the order of ranges. Each returned mark is at least the highest ballot
 // that was promised for any key before the request's epoch.
 type LowWaterMarksRequest struct {
 	returns[[]LowWaterMark]

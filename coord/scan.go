@@ -253,10 +253,10 @@ type ScanPage struct {
 	// ReadBytes is the size of the records that the node has visited in the order of tokens.
 	ReadBytes int64
 
-	// Marks has all marked keys under the prefix of an IndexRequest, also beside a Digest. If there are more than
-	// MaxMarks, the page has only that many and nothing else, and MoreMarks is set.
-	Marks     []MarkedKey
-	MoreMarks bool
+	// Opaque has all opaque keys under the prefix of an IndexRequest, also beside a Digest. If there are more than
+	// MaxOpaqueKeys, the page has only that many and nothing else, and MoreOpaque is set.
+	Opaque     []OpaqueKey
+	MoreOpaque bool
 }
 
 // Digest is a hash of the items of a brief listing, without their values. If two nodes have the same Digest, either

@@ -19,7 +19,7 @@ const (
 	MaxStamp Stamp = 1 << 43
 
 	// StampedPrefix begins all stamped keys. The stamp follows, so the order by name is the order by end.
-	StampedPrefix = receiptPrefix + RequestMark + "!"
+	StampedPrefix = receiptPrefix + RequestPrefix + "!"
 	stampDigits   = 11
 )
 

@@ -158,12 +158,12 @@ func CheckNewTenantID(id string) error {
 		ErrInvalidRequest, id, ReservedTenantIDs())
 }
 
-// keyspaceMark separates the tenant id in a keyspace from the number of deleted tenants with the same id. No id
-// contains the mark. The keyspace of the first tenant with an id is the id alone.
-const keyspaceMark = "\x01"
+// keyspaceSeparator separates the tenant id in a keyspace from the number of deleted tenants with the same id. No id
+// contains the separator. The keyspace of the first tenant with an id is the id alone.
+const keyspaceSeparator = "\x01"
 
 // MaxKeyspaceBytes is the maximum number of bytes by which a keyspace is longer than the tenant's id.
-const MaxKeyspaceBytes = len(keyspaceMark) + 20
+const MaxKeyspaceBytes = len(keyspaceSeparator) + 20
 
 // TenantKeyspace returns the keyspace of a tenant. Generation is the number of
 // tenants with the same id that were deleted before.
@@ -171,19 +171,19 @@ func TenantKeyspace(id string, generation uint64) string {
 	if generation == 0 {
 		return id
 	}
-	return id + keyspaceMark + strconv.FormatUint(generation, 10)
+	return id + keyspaceSeparator + strconv.FormatUint(generation, 10)
 }
 
 // TenantOfKeyspace returns the id of the tenant that a keyspace belongs or belonged to.
 func TenantOfKeyspace(keyspace string) string {
-	id, _, _ := strings.Cut(keyspace, keyspaceMark)
+	id, _, _ := strings.Cut(keyspace, keyspaceSeparator)
 	return id
 }
 
 // generationOfKeyspace returns the number that TenantKeyspace has put into a keyspace.
 func generationOfKeyspace(keyspace string) uint64 {
-	_, text, _ := strings.Cut(keyspace, keyspaceMark)
-	generation, _ := strconv.ParseUint(text, 10, 64) // A keyspace without keyspaceMark yields 0.
+	_, text, _ := strings.Cut(keyspace, keyspaceSeparator)
+	generation, _ := strconv.ParseUint(text, 10, 64) // A keyspace without keyspaceSeparator yields 0.
 	return generation
 }
 

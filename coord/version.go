@@ -118,12 +118,12 @@ func (h *Head) String() string {
 	if !h.Exists() {
 		return "absent"
 	}
-	mark := ""
+	suffix := ""
 	if h.Tombstone {
-		mark = "†"
+		suffix = "†"
 	}
 	if h.Lock != nil {
-		mark += " locked"
+		suffix += " locked"
 	}
-	return fmt.Sprintf("%d@%s/%d%s%s", h.Timestamp, h.Writer.ID, h.Writer.Incarnation, h.Clock, mark)
+	return fmt.Sprintf("%d@%s/%d%s%s", h.Timestamp, h.Writer.ID, h.Writer.Incarnation, h.Clock, suffix)
 }

@@ -66,7 +66,7 @@ func (n *Node) assembleDerived(m memory) {
 
 	n.gaps = &nameGaps{Set: gaps.NewSet(int(m.gaps), maxKeyspaceGapBytes)}
 	n.lowWaterMarks = new(lowWaterMarks)
-	n.multiKey = &multiKeyPromises{single: n.promises, marks: n.lowWaterMarks, catalog: n.catalog, clock: n.clock}
+	n.multiKey = &multiKeyPromises{single: n.promises, lowWater: n.lowWaterMarks, catalog: n.catalog, clock: n.clock}
 	n.changes = &changeLog{clock: n.clock, maxBytes: o.MaxChangeBytes, readers: make(chan struct{}, maxLogReaders)}
 	n.epoch.changes = n.changes
 	n.journal = &nodeJournal{records: n.records, maxBytes: m.journal}

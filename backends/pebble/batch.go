@@ -264,7 +264,7 @@ func (b *batch) stateOf(w *writer, call *coord.Call, i int) (keyState, error) {
 	lowWater := b.lowWaterMarks.of(key.Token)
 	if at, staged := b.byKey[key]; staged {
 		ch := &w.changes[at]
-		// A drop in this commit has not raised the range's mark yet, but must keep older versions out already.
+		// A drop in this commit has not raised the low-water mark yet, but must keep older versions out already.
 		return keyState{current: ch.after, lowWater: max(lowWater, ch.lowWater), staged: true, change: at}, nil
 	}
 

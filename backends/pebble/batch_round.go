@@ -118,7 +118,7 @@ func (b *batch) lookUpRound(w *writer, call *coord.Call) error {
 			}
 			key.Held = &state.current.head
 			key.Size = state.current.size
-			key.Mark = state.lowWater
+			key.LowWater = state.lowWater
 		}
 		b.round.states = append(b.round.states, state)
 		b.round.keys = append(b.round.keys, key)

@@ -50,12 +50,12 @@ func (s *scratch) key(p *coord.Position) []byte {
 func rank(key []byte) resident.Rank {
 	const tokenBytes = 8
 	_, name, _ := bytes.Cut(key[tokenBytes:], []byte{0})
-	const markBytes = 32 // The prefix and the stamp end within this length.
-	mark := string(name[:min(len(name), markBytes)])
-	if !coord.IsReceiptKey(mark) {
+	const startBytes = 32 // The prefix and the stamp end within this length.
+	start := string(name[:min(len(name), startBytes)])
+	if !coord.IsReceiptKey(start) {
 		return 0
 	}
-	return 1 + resident.Rank(max(coord.StampOf(mark), 0))
+	return 1 + resident.Rank(max(coord.StampOf(start), 0))
 }
 
 func (s *scratch) record(e *entry) resident.Record {

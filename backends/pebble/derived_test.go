@@ -173,8 +173,8 @@ func (c *lossCase) check(d derived) error {
 	case *nameGaps:
 		return unless(d.Bytes() == 0, "a gap is left")
 	case *lowWaterMarks:
-		mark := d.of(plainToken("t", "dropped"))
-		return unless((mark == 7 && !c.loss.total) || (mark == 0 && c.loss.total), fmt.Sprint("the mark is ", mark))
+		low := d.of(plainToken("t", "dropped"))
+		return unless((low == 7 && !c.loss.total) || (low == 0 && c.loss.total), fmt.Sprint("low-water mark ", low))
 	case *multiKeyPromises:
 		promised := read(n, "with it").Promise != coord.NoPromise
 		return unless(promised != c.loss.total, fmt.Sprint("the key has a promise: ", promised))

@@ -61,8 +61,8 @@ func (b *garbagePage) deadFor(item *coord.ScanItem, storedAt time.Duration) (dea
 	age := b.age(storedAt)
 	key := item.Position.Key
 	head := &item.Head
-	// A drop raises the low-water mark to the version's timestamp. A mark in the future would preempt new writes.
-	// That does not concern a placeholder, whose drop raises no mark, or a lease, which first gets a tombstone.
+	// A drop raises the low-water mark to the version's timestamp. One in the future would preempt new writes.
+	// That does not concern a placeholder, whose drop raises nothing, or a lease, which first gets a tombstone.
 	inPast := head.Timestamp <= b.wall.UnixNano()
 
 	switch {

@@ -28,7 +28,7 @@ func (m *lowWaterMarks) raise(w *writer, at uint16, timestamp int64) {
 	}
 }
 
-// apply lets the mark replace a dropped tombstone in the same commit, so that no crash leaves neither.
+// apply lets the low-water mark replace a dropped tombstone in the same commit, so that no crash leaves neither.
 func (m *lowWaterMarks) apply(w *writer, changes []change) {
 	for i := range changes {
 		if ch := &changes[i]; ch.lowWater != 0 {
@@ -37,7 +37,8 @@ func (m *lowWaterMarks) apply(w *writer, changes []change) {
 	}
 }
 
-// lose keeps the marks after damage, because the node keeps its vote. A cleared node gets them from the other replicas.
+// lose keeps the low-water marks after damage, because the node keeps its vote.
+// A cleared node gets them from the other replicas.
 func (m *lowWaterMarks) lose(w *writer, l *loss) {
 	if !l.total {
 		return
@@ -76,7 +77,7 @@ func (n *Node) exchangeLowWaterMarks(
 		return nil, fmt.Errorf("raise low-water marks: %w", err)
 	}
 
-	// Each mark includes this node's Paxos promises, so that a node that takes over the range keeps them.
+	// Each low-water mark includes this node's Paxos promises, so that a node that takes over the range keeps them.
 	var all []coord.LowWaterMark
 	promised := n.promises.beforeEpoch.Load()
 	for at := range n.lowWaterMarks {
@@ -87,7 +88,7 @@ func (n *Node) exchangeLowWaterMarks(
 	return all, n.epoch.check(h.Epoch) // The ring may have changed during the call.
 }
 
-// raiseLowWaterMarks raises marks in one commit.
+// raiseLowWaterMarks raises low-water marks in one commit.
 func (n *Node) raiseLowWaterMarks(ctx context.Context, epoch uint64, marks []coord.LowWaterMark) error {
 	if len(marks) == 0 {
 		return nil

@@ -19,10 +19,10 @@ import (
 // leave only a few Pebble keys, and a start steps over few of Pebble's tombstones.
 type multiKeyPromises struct {
 	*acceptor.MultiKeyPromises
-	single  *promises
-	marks   *lowWaterMarks
-	catalog *catalog
-	clock   *nodeClock
+	single   *promises
+	lowWater *lowWaterMarks
+	catalog  *catalog
+	clock    *nodeClock
 
 	// Each slot that has ever been used is in one of these three.
 	slots map[*acceptor.MultiKeyPromise]uint32
@@ -135,7 +135,7 @@ func (m *multiKeyPromises) report(
 	key *coord.Position, held *coord.Head,
 ) (state coord.PromiseState, lowWaterMark, undecided int64) {
 	state, inRound := m.State(key, held, m.clock.now)
-	lowWaterMark, undecided = m.single.Report(key, held, m.marks.of(key.Token))
+	lowWaterMark, undecided = m.single.Report(key, held, m.lowWater.of(key.Token))
 	return state, lowWaterMark, max(undecided, inRound)
 }
 
@@ -166,7 +166,7 @@ func (d *promiseDisk) Cover(key *coord.Position, cover acceptor.Cover) {
 		d.promises.single.save(d.w)
 	}
 	if cover.LowWaterMark != 0 {
-		d.promises.marks.raise(d.w, coord.RangeOf(key.Token), cover.LowWaterMark)
+		d.promises.lowWater.raise(d.w, coord.RangeOf(key.Token), cover.LowWaterMark)
 	}
 }
 

@@ -25,11 +25,11 @@ func (n *Node) listEntries(ctx context.Context, h coord.Header, req *coord.Index
 		defer rows.Close(n.clock.now())
 
 		page := &b.page
-		page.Marks, page.MoreMarks, err = rows.Marks()
-		if err == nil && !page.MoreMarks {
+		page.Opaque, page.MoreOpaque, err = rows.OpaqueKeys()
+		if err == nil && !page.MoreOpaque {
 			err = rows.Entries(n.records.entryVisitor(ctx, b))
 		}
-		page.Visited += len(page.Marks)
+		page.Visited += len(page.Opaque)
 		if err != nil || len(b.unread) == 0 {
 			return err
 		}

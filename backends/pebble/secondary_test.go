@@ -240,7 +240,7 @@ func TestUnreadableValueFailsNoWrite(t *testing.T) {
 	})
 }
 
-func TestBuildMarksAnUndecodableRecord(t *testing.T) {
+func TestBuildMakesAnUndecodableRecordOpaque(t *testing.T) {
 	withIndex(t, indexOn("", "b"), func(t *testing.T, n *Node) {
 		mustApply(t, n, "k", numbered(1))
 		key := coord.Position{Token: plainToken("t", "k"), Keyspace: "t", Key: "k"}
@@ -250,8 +250,8 @@ func TestBuildMarksAnUndecodableRecord(t *testing.T) {
 		define(t, n, x)
 		time.Sleep(time.Second)
 		page := must.Value(ask(t, n, entriesOf(x, coord.ByName, 10)))(t)
-		if !slices.Equal(page.Marks, []coord.MarkedKey{{Position: key}}) {
-			t.Errorf("the marks are %v", page.Marks)
+		if !slices.Equal(page.Opaque, []coord.OpaqueKey{{Position: key}}) {
+			t.Errorf("the opaque keys are %v", page.Opaque)
 		}
 	})
 }
@@ -330,7 +330,7 @@ func TestFinishedJobsAndFormerLocksCostAQueryNothing(t *testing.T) {
 			db := &observedReader{Reader: n.db}
 			rows := must.Value(n.secondary.Open(db, new(entriesOf(x, order, 10))))(t)
 			defer rows.Close(0)
-			_, _, err := rows.Marks()
+			_, _, err := rows.OpaqueKeys()
 			must.Succeed(t, cmp.Or(err, rows.Entries(ignoreEntry)))
 			return db.it.Stats().InternalStats.PointCount
 		}

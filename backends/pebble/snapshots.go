@@ -184,11 +184,11 @@ func (p *pins) save(*writer)        {}
 func (p *pins) lose(*writer, *loss) {} // A surplus pin only delays a drop.
 
 // lowWaterOfDrop returns the timestamp that the low-water mark must take over if a version is dropped, or 0.
-// Without the mark, a new write could get a lower timestamp, and lose against a tombstone on another replica.
+// Without the low-water mark, a new write could get a lower timestamp, and lose against a tombstone on another replica.
 func (p *pins) lowWaterOfDrop(e *entry, wall time.Time) int64 {
 	if p.MayDropEarly(&e.key, &e.head, e.changedAt) {
 		// The promise of a placeholder's ballot keeps later versions above it.
-		// A mark this recent would preempt the range's writes.
+		// A low-water mark this recent would preempt the range's writes.
 		return 0
 	}
 	if e.head.Tombstone || e.head.Expired(wall) || coord.EndsByAge(e.key.Key, &e.head) {

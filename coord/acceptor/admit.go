@@ -28,10 +28,10 @@ const justAbove = time.Second
 // coord.Call.LowWaterMark) counts as a promise too.
 //
 // A new write (coord.IntentWrite) more than maxOffset ahead of the replica's time, wall, fails with
-// coord.ErrReplicaRejected, unless the timestamp is just above held, promised or the mark. The timestamps of other
-// intents have passed this check before, or follow a timestamp that has passed.
+// coord.ErrReplicaRejected, unless the timestamp is just above held, promised or the low-water mark. The timestamps of
+// other intents have passed this check before, or follow a timestamp that has passed.
 func Admit(
-	held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head,
+	held *coord.Head, lowWater int64, promised coord.Ballot, incoming *coord.Head,
 	intent coord.Intent, wall time.Time, maxOffset time.Duration,
 ) (store bool, err error) {
 	order := incoming.Compare(held)
@@ -42,7 +42,7 @@ func Admit(
 	// A repair carries a version that a quorum has accepted, so no promise can stand against it. Any other version is
 	// checked even if it is below held. Otherwise two proposals that replace the same version could both get a quorum.
 	if intent != coord.IntentRepair {
-		promised = effectivePromise(held, mark, promised, incoming, wall, maxOffset)
+		promised = effectivePromise(held, lowWater, promised, incoming, wall, maxOffset)
 		if incoming.Ballot().Compare(promised) < 0 {
 			return false, &coord.PreemptedError{Above: promised.Timestamp}
 		}
@@ -53,7 +53,7 @@ func Admit(
 
 	// A timestamp from a broken clock would win against the writes that follow it.
 	if intent == coord.IntentWrite {
-		highest := max(held.Timestamp, mark, promised.Timestamp)
+		highest := max(held.Timestamp, lowWater, promised.Timestamp)
 		if err := checkAhead(incoming.Timestamp, highest, wall, maxOffset); err != nil {
 			return false, err
 		}
@@ -63,18 +63,19 @@ func Admit(
 
 // effectivePromise returns the ballot that an uncommitted version must reach. The arguments are those of Admit.
 func effectivePromise(
-	held *coord.Head, mark int64, promised coord.Ballot, incoming *coord.Head, wall time.Time, maxOffset time.Duration,
+	held *coord.Head, lowWater int64, promised coord.Ballot, incoming *coord.Head,
+	wall time.Time, maxOffset time.Duration,
 ) coord.Ballot {
 	// Accepting a conditional version has promised its ballot too.
 	if held.Conditional() && held.Ballot().Compare(promised) > 0 {
 		promised = held.Ballot()
 	}
 
-	// The mark contains the promises of the range's former replicas. But this replica also stores a promise far ahead
-	// of the clock as the mark, which must not reject the very proposal that the promise was made for.
-	passesMark := incoming.Ballot() == promised && mark > wall.Add(maxOffset).UnixNano()
-	if mark >= promised.Timestamp && !passesMark {
-		return coord.Ballot{Timestamp: mark, Writer: lastWriter}
+	// The low-water mark contains the promises of the range's former replicas. But this replica also stores a promise
+	// far ahead of the clock as that mark, which must not reject the very proposal that the promise was made for.
+	passesLowWater := incoming.Ballot() == promised && lowWater > wall.Add(maxOffset).UnixNano()
+	if lowWater >= promised.Timestamp && !passesLowWater {
+		return coord.Ballot{Timestamp: lowWater, Writer: lastWriter}
 	}
 	return promised
 }

@@ -54,7 +54,7 @@ type Key struct {
 	Position coord.Position
 	Held     *coord.Head
 	Size     int   // Size is the length of the held value.
-	Mark     int64 // Mark is the low-water mark of the key's range.
+	LowWater int64 // LowWater is the low-water mark of the key's range.
 	Claimed  bool  // Claimed is set if a request with a coord.Priority on the key waits ahead of the round.
 	// Undecided is a result of MultiKeyPromises.Prepare, for coord.KeyReport.
 	Undecided int64
@@ -184,8 +184,8 @@ func (m *MultiKeyPromises) Prepare(call *coord.Call, keys []Key, now time.Durati
 	ballot := call.Version.Ballot()
 	for i := range keys {
 		k := &keys[i]
-		_, k.Undecided = m.single.Report(&k.Position, k.Held, k.Mark)
-		cover, err := m.single.Prepare(&k.Position, ballot, call.Intent, true, k.Held, k.Mark, now, 0)
+		_, k.Undecided = m.single.Report(&k.Position, k.Held, k.LowWater)
+		cover, err := m.single.Prepare(&k.Position, ballot, call.Intent, true, k.Held, k.LowWater, now, 0)
 		if refusal, ok := err.(*coord.PreemptedError); ok {
 			refusal.KeyIndex = i
 			refusal.Overdue = len(replaced) > 0 // The recovery must win over this very replica.
@@ -303,7 +303,7 @@ func (m *MultiKeyPromises) Admit(call *coord.Call, keys []Key, now time.Duration
 			continue
 		}
 		store, err := Admit(
-			k.Held, k.Mark, m.single.Of(&k.Position), incoming, coord.IntentPropose, wall, m.single.maxOffset)
+			k.Held, k.LowWater, m.single.Of(&k.Position), incoming, coord.IntentPropose, wall, m.single.maxOffset)
 		if refusal, ok := err.(*coord.PreemptedError); ok {
 			refusal.KeyIndex = i
 		}

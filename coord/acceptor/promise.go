@@ -55,8 +55,8 @@ type promise struct {
 	ballot coord.Ballot
 	// busyUntil is the running time until which even higher ballots are rejected.
 	busyUntil time.Duration
-	// storedAsMark is set if the ballot is so far in the future that it is stored as a coord.LowWaterMark.
-	storedAsMark bool
+	// storedAsLowWater is set if the ballot is so far in the future that it is stored as a coord.LowWaterMark.
+	storedAsLowWater bool
 
 	// undecided is the highest timestamp that was promised for a change and not released. Such a change may still be
 	// in flight.
@@ -109,13 +109,13 @@ func (p *Promises) defaultBallot() coord.Ballot {
 	return coord.Ballot{}
 }
 
-// Report returns Call.LowWaterMark and Call.Undecided for a key. held is the replica's version, and mark is the stored
-// timestamp that new versions in the key's range must exceed. The result omits a promise far ahead of the clock,
-// unless mark is far ahead too, because the other replicas may form a quorum without this replica.
-func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lowWaterMark, undecided int64) {
+// Report returns Call.LowWaterMark and Call.Undecided for a key. held is the replica's version, and lowWater is the
+// stored timestamp that new versions in the key's range must exceed. The result omits a promise far ahead of the clock,
+// unless lowWater is far ahead too, because the other replicas may form a quorum without this replica.
+func (p *Promises) Report(key *coord.Position, held *coord.Head, lowWater int64) (lowWaterMark, undecided int64) {
 	promised := p.forgotten.Load()
-	// Any promise of the range's former replicas (mark), or from before the restart, may have been for this key.
-	undecided = max(mark, p.boundAtStart)
+	// Any promise of the range's former replicas (lowWater), or from before the restart, may have been for this key.
+	undecided = max(lowWater, p.boundAtStart)
 	if p.size.Load() > 0 {
 		p.mu.RLock()
 		known := p.find(key)
@@ -127,10 +127,10 @@ func (p *Promises) Report(key *coord.Position, held *coord.Head, mark int64) (lo
 		undecided = 0 // Such a change can no longer replace the held version.
 	}
 
-	if promised > mark && (!p.farAhead(promised) || p.farAhead(mark)) {
+	if promised > lowWater && (!p.farAhead(promised) || p.farAhead(lowWater)) {
 		return promised, undecided
 	}
-	return mark, undecided
+	return lowWater, undecided
 }
 
 // farAhead reports whether a timestamp is further ahead of the replica's clock than a working clock can be.
@@ -150,20 +150,20 @@ func (p *Promises) find(key *coord.Position) promise {
 }
 
 // Prepare promises to reject every ballot below b for a key, or returns an error that wraps ErrReplicaRejected.
-// Held is the replica's version, mark is the low-water mark of the key's range, now is the replica's running time,
+// Held is the replica's version, lowWater is the low-water mark of the key's range, now is the replica's running time,
 // and repeats is Call.Repeats. A ballot far ahead of the clock needs IntentPropose, unless the ballot is just above
 // a known timestamp. For the duration of hold, Prepare rejects other ballots as busy, even from the same writer,
 // because a preempted proposal may end in doubt.
 // The result is what the replica must store before it responds, so that the promise survives a restart.
 func (p *Promises) Prepare(
 	key *coord.Position, b coord.Ballot, intent coord.Intent, repeats bool,
-	held *coord.Head, mark int64, now, hold time.Duration,
+	held *coord.Head, lowWater int64, now, hold time.Duration,
 ) (Cover, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	known := p.find(key)
-	above := max(known.ballot.Timestamp, mark, held.Timestamp) // A rejected proposer must exceed this timestamp.
+	above := max(known.ballot.Timestamp, lowWater, held.Timestamp) // A rejected proposer must exceed this timestamp.
 	order := b.Compare(known.ballot)
 	if known.busyUntil > now && order != 0 {
 		// Another round is between its two phases. If b preempted that round, its proposal could end in doubt.
@@ -171,11 +171,11 @@ func (p *Promises) Prepare(
 	}
 
 	// The ballot becomes the timestamp of the new version. So it must also exceed the version that it replaces, and
-	// the mark, which stands for dropped tombstones that other replicas may still hold.
+	// the low-water mark, which stands for dropped tombstones that other replicas may still hold.
 	belowPromise := order < 0
-	belowMark := b.Timestamp <= mark
+	belowLowWater := b.Timestamp <= lowWater
 	belowHeld := b.Compare(held.Ballot()) <= 0
-	if belowPromise || belowMark || belowHeld {
+	if belowPromise || belowLowWater || belowHeld {
 		return Cover{}, &coord.PreemptedError{Above: above}
 	}
 
@@ -299,8 +299,9 @@ func (p *Promises) keep(key *coord.Position, made promise, now time.Duration) (c
 	timestamp := made.ballot.Timestamp
 	switch {
 	case p.farAhead(timestamp):
-		// As the bound, this timestamp would move all keys into the future after a restart. A mark moves one range.
-		made.storedAsMark = true
+		// As the bound, this timestamp would move all keys into the future after a restart.
+		// A low-water mark moves one range.
+		made.storedAsLowWater = true
 		cover.LowWaterMark = timestamp
 	case timestamp > p.bound:
 		p.bound = timestamp + int64(promiseLead) // The lead spares the next promises a write to disk.
@@ -331,8 +332,9 @@ func (p *Promises) remember(key *coord.Position, made promise, now time.Duration
 // promise. The caller holds mu.
 func (p *Promises) rotate(renewing *coord.Position, now time.Duration) {
 	for key, old := range p.older {
-		// An evicted promise must still be kept, so it now counts for all keys, unless its range's mark covers it.
-		if !old.storedAsMark {
+		// An evicted promise must still be kept, so it now counts for all keys, unless its range's
+		// low-water mark covers it.
+		if !old.storedAsLowWater {
 			p.forgotten.Store(max(p.forgotten.Load(), old.ballot.Timestamp))
 		}
 

@@ -18,10 +18,10 @@ func TestPromises(t *testing.T) {
 	key := &coord.Position{Token: 1, Keyspace: "t", Key: "k"}
 	other := &coord.Position{Token: 2, Keyspace: "t", Key: "other"}
 	prepare := func(
-		p *Promises, k *coord.Position, b coord.Ballot, held *coord.Head, mark int64, now time.Duration,
+		p *Promises, k *coord.Position, b coord.Ballot, held *coord.Head, lowWater int64, now time.Duration,
 	) *coord.PreemptedError {
 		t.Helper()
-		_, err := p.Prepare(k, b, coord.IntentWrite, false, held, mark, now, 10*time.Millisecond)
+		_, err := p.Prepare(k, b, coord.IntentWrite, false, held, lowWater, now, 10*time.Millisecond)
 		preempted := (*coord.PreemptedError)(nil)
 		if err != nil && !errors.As(err, &preempted) {
 			t.Fatal(err)
@@ -66,8 +66,8 @@ func TestPromises(t *testing.T) {
 			alone, behind)
 	}
 	wall = wall.Add(10 * time.Minute)
-	if mark := lowWaterMark(p, key, 0); mark != promised {
-		t.Errorf("the low-water mark is %d", mark)
+	if lowWater := lowWaterMark(p, key, 0); lowWater != promised {
+		t.Errorf("the low-water mark is %d", lowWater)
 	}
 	restarted := NewPromises(stored, clock, time.Minute)
 	if err := prepare(restarted, other, at(6, "b"), new(coord.Head), 0, 0); err == nil || err.Above != stored {
@@ -101,7 +101,7 @@ func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
 	}
 }
 
-func TestMarkRejectsProposals(t *testing.T) {
+func TestLowWaterMarkRejectsProposals(t *testing.T) {
 	wall := time.Unix(1000, 0)
 	proposal := coord.Head{Timestamp: wall.UnixNano(), Writer: coord.Writer{ID: "a", Incarnation: 1}}
 	for ahead, want := range map[time.Duration]bool{-1: true, 0: false, time.Minute: false, time.Hour: false} {
@@ -113,9 +113,9 @@ func TestMarkRejectsProposals(t *testing.T) {
 	}
 }
 
-func lowWaterMark(p *Promises, key *coord.Position, mark int64) int64 {
-	mark, _ = p.Report(key, new(coord.Head), mark)
-	return mark
+func lowWaterMark(p *Promises, key *coord.Position, lowWater int64) int64 {
+	lowWater, _ = p.Report(key, new(coord.Head), lowWater)
+	return lowWater
 }
 
 func TestUndecidedBallotsOutlastTheirPromises(t *testing.T) {

@@ -47,18 +47,18 @@ func recordsSinceChecksum(c *replicaCase) {
 
 func changedRecords(t *testing.T, m *metadataTest) {
 	h := m.open(t)
-	want := func(since coord.ChangeMark, complete bool, records ...coord.TenantRecord) coord.ChangeMark {
+	want := func(since coord.ChangePosition, complete bool, records ...coord.TenantRecord) coord.ChangePosition {
 		t.Helper()
 		got, err := h.ChangedRecords(m.ctx, since)
 		if err != nil || got.Complete != complete || !slices.Equal(got.Records, records) {
 			t.Fatalf("got %+v, %v, want %t and %+v", got, err, complete, records)
 		}
-		return got.Mark
+		return got.End
 	}
 	for _, id := range []string{"deleted", "kept", "limited"} {
 		mustCreate(t, m, h, id, 1)
 	}
-	none := want(coord.ChangeMark{}, false)
+	none := want(coord.ChangePosition{}, false)
 	topology := step(t, m, h, func(s *coord.TopologyStep) { s.Next.Epoch = coord.ClusterVersion4.FirstEpoch() })
 	first := want(none, false)
 	want(first, true)
@@ -69,7 +69,7 @@ func changedRecords(t *testing.T, m *metadataTest) {
 		t.Fatal(err)
 	}
 	second := want(first, true, created.Record(), coord.TenantRecord{ID: "deleted", Deleted: true}, limited.Record())
-	want(coord.ChangeMark{Number: first.Number, Nonce: first.Nonce + 1}, false)
+	want(coord.ChangePosition{Number: first.Number, Nonce: first.Nonce + 1}, false)
 
 	revocation := coord.Revocation{Subject: "s", Before: 1 << 32}
 	if err := h.Revoke(m.ctx, revocation); err != nil {

@@ -108,7 +108,7 @@ func clearOlder(c *replicaCase) {
 	for _, key := range held {
 		c.apply("t", key, version(at, "c1", "v"))
 	}
-	c.marks([]coord.LowWaterMark{{Range: 5, Timestamp: 5}}, coord.LowWaterMark{Range: 5, Timestamp: 5})
+	c.lowWaterMarks([]coord.LowWaterMark{{Range: 5, Timestamp: 5}}, coord.LowWaterMark{Range: 5, Timestamp: 5})
 	c.adopt(4, "four")
 	c.advance(0, 3, 3)
 	before := c.describe()
@@ -131,7 +131,7 @@ func clearOlder(c *replicaCase) {
 			c.t.Errorf("after a clear: got %+v", d)
 		}
 		c.wantTopology(4, "four")
-		c.marks(nil)
+		c.lowWaterMarks(nil)
 		checksums, err := ask(c, coord.ChecksumRequest{Spans: []ring.Span{ring.Everything()}})
 		if err != nil || len(checksums) != 1 || len(checksums[0]) != 0 {
 			c.t.Errorf("after a clear: got checksums %v, error %v", checksums, err)

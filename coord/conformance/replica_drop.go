@@ -19,8 +19,8 @@ func (c *replicaCase) drop(tenant, key string, h coord.Head) *coord.Call {
 	return call
 }
 
-// markOf checks the low-water mark that head and read calls return.
-func (c *replicaCase) markOf(tenant, key string, want int64) {
+// wantLowWater checks the low-water mark that head and read calls return.
+func (c *replicaCase) wantLowWater(tenant, key string, want int64) {
 	c.t.Helper()
 	for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
 		call := c.do(&coord.Call{Kind: kind, Keyspace: tenant, Key: key})
@@ -110,7 +110,7 @@ func dropPlaceholder(c *replicaCase) {
 	if !errors.As(late.Err, new(*coord.PreemptedError)) {
 		c.t.Errorf("a write below the dropped placeholder: error %v, want it preempted", late.Err)
 	}
-	c.markOf("t", "other", 0)
+	c.wantLowWater("t", "other", 0)
 }
 
 func dropSizes(c *replicaCase) {
@@ -128,31 +128,31 @@ func dropSizes(c *replicaCase) {
 	}
 }
 
-func dropMark(c *replicaCase) {
+func dropRaisesLowWater(c *replicaCase) {
 	c.open()
 	at := now()
-	c.markOf("t", "k", 0)
+	c.wantLowWater("t", "k", 0)
 	first := deletion(at, "c1")
 	second := deletion(at-100, "c1")
 	c.apply("t", "k", first)
-	c.markOf("t", "k", 0)
+	c.wantLowWater("t", "k", 0)
 	c.drop("t", "k", first.Head)
-	c.markOf("t", "k", at)
+	c.wantLowWater("t", "k", at)
 	c.holds("t", "k", coord.Version{})
 	c.preempted(c.send(coord.IntentWrite, "k", second))
 	c.send(coord.IntentRepair, "k", second)
 	c.holds("t", "k", second)
 	c.drop("t", "k", second.Head)
-	c.markOf("t", "k", at) // the highest one is kept
+	c.wantLowWater("t", "k", at) // the highest one is kept
 	again := version(at+1, "c1", "again")
 	c.apply("t", "k", again)
 	c.holds("t", "k", again)
-	c.markOf("t", "k", at)
+	c.wantLowWater("t", "k", at)
 	// A key in another range has no low-water mark.
 	for i := 0; ; i++ {
 		key := fmt.Sprint("other", i)
 		if coord.RangeOf(plainToken("t", key)) != coord.RangeOf(plainToken("t", "k")) {
-			c.markOf("t", key, 0)
+			c.wantLowWater("t", key, 0)
 			return
 		}
 	}
@@ -168,7 +168,7 @@ func dropLive(c *replicaCase) {
 	c.apply("t", "k", ends)
 	c.drop("t", "k", ends.Head)
 	c.holds("t", "k", coord.Version{})
-	c.markOf("t", "k", 0)
+	c.wantLowWater("t", "k", 0)
 }
 
 func dropExpired(c *replicaCase) {
@@ -179,12 +179,12 @@ func dropExpired(c *replicaCase) {
 	c.holds("t", "k", v) // the engine decides what has expired
 	c.drop("t", "k", v.Head)
 	c.holds("t", "k", coord.Version{})
-	c.markOf("t", "k", v.Timestamp)
+	c.wantLowWater("t", "k", v.Timestamp)
 }
 
-// aboveMark drops a tombstone with a timestamp from a broken clock. The next
+// aboveLowWater drops a tombstone with a timestamp from a broken clock. The next
 // version must be above it, and so must be accepted.
-func aboveMark(c *replicaCase) {
+func aboveLowWater(c *replicaCase) {
 	c.open()
 	gone := deletion(now()+int64(c.suite.MaxClockOffset+time.Hour), "c1")
 	c.repair("k", gone)
@@ -199,7 +199,7 @@ func aboveMark(c *replicaCase) {
 	c.holds("t", "k", above)
 }
 
-func markKept(c *replicaCase) {
+func lowWaterKept(c *replicaCase) {
 	if c.suite.Reopen == nil {
 		c.t.Fatal("the suite needs Reopen")
 	}
@@ -209,15 +209,15 @@ func markKept(c *replicaCase) {
 	c.drop("t", "k", gone.Head)
 	keys := c.describe().Keys
 	c.r = c.suite.Reopen(c.t, c.r)
-	c.markOf("t", "k", gone.Timestamp)
+	c.wantLowWater("t", "k", gone.Timestamp)
 	c.holds("t", "k", coord.Version{})
 	if got := c.describe().Keys; got != keys {
 		c.t.Errorf("%d keys are counted after reopening, %d before", got, keys)
 	}
 }
 
-// marks checks all low-water marks after raising some.
-func (c *replicaCase) marks(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
+// lowWaterMarks checks all low-water marks after raising some.
+func (c *replicaCase) lowWaterMarks(raise []coord.LowWaterMark, want ...coord.LowWaterMark) {
 	c.t.Helper()
 	got, err := ask(c, coord.LowWaterMarksRequest{Raise: raise})
 	if err != nil {
@@ -229,31 +229,31 @@ func (c *replicaCase) marks(raise []coord.LowWaterMark, want ...coord.LowWaterMa
 	}
 }
 
-func markRange(key string) uint16 { return coord.RangeOf(plainToken("t", key)) }
+func rangeOfKey(key string) uint16 { return coord.RangeOf(plainToken("t", key)) }
 
-func marksRaised(c *replicaCase) {
+func lowWaterRaised(c *replicaCase) {
 	c.open()
-	c.marks(nil)
+	c.lowWaterMarks(nil)
 	gone := deletion(now(), "c1")
 	c.apply("t", "k", gone)
 	c.drop("t", "k", gone.Head)
-	own := coord.LowWaterMark{Range: markRange("k"), Timestamp: gone.Timestamp}
-	c.marks(nil, own)
+	own := coord.LowWaterMark{Range: rangeOfKey("k"), Timestamp: gone.Timestamp}
+	c.lowWaterMarks(nil, own)
 	other := coord.LowWaterMark{Range: own.Range ^ 1, Timestamp: 7}
-	c.marks([]coord.LowWaterMark{{Range: own.Range, Timestamp: own.Timestamp - 1}, other}, own, other)
-	c.markOf("t", "k", own.Timestamp)
+	c.lowWaterMarks([]coord.LowWaterMark{{Range: own.Range, Timestamp: own.Timestamp - 1}, other}, own, other)
+	c.wantLowWater("t", "k", own.Timestamp)
 	own.Timestamp = own.Timestamp + 5
 	other.Timestamp = 8
-	c.marks([]coord.LowWaterMark{own, other}, own, other)
-	c.markOf("t", "k", own.Timestamp)
+	c.lowWaterMarks([]coord.LowWaterMark{own, other}, own, other)
+	c.wantLowWater("t", "k", own.Timestamp)
 	// Raise the low-water marks of all ranges.
 	all := make([]coord.LowWaterMark, 1<<coord.RangeBits)
 	for i := range all {
 		all[i] = coord.LowWaterMark{Range: uint16(i), Timestamp: own.Timestamp + int64(i)}
 	}
-	c.marks(all, all...)
-	c.marks(nil, all...)
-	c.markOf("t", "k", own.Timestamp+int64(own.Range))
+	c.lowWaterMarks(all, all...)
+	c.lowWaterMarks(nil, all...)
+	c.wantLowWater("t", "k", own.Timestamp+int64(own.Range))
 }
 
 func raisedKept(c *replicaCase) {
@@ -261,14 +261,14 @@ func raisedKept(c *replicaCase) {
 		c.t.Fatal("the suite needs Reopen")
 	}
 	c.open()
-	raise := []coord.LowWaterMark{{Range: markRange("k"), Timestamp: now()}}
-	c.marks(raise, raise...)
+	raise := []coord.LowWaterMark{{Range: rangeOfKey("k"), Timestamp: now()}}
+	c.lowWaterMarks(raise, raise...)
 	c.r = c.suite.Reopen(c.t, c.r)
-	c.marks(nil, raise...)
-	c.markOf("t", "k", raise[0].Timestamp)
+	c.lowWaterMarks(nil, raise...)
+	c.wantLowWater("t", "k", raise[0].Timestamp)
 }
 
-func marksMalformed(c *replicaCase) {
+func lowWaterMalformed(c *replicaCase) {
 	c.open()
 	for _, f := range []coord.LowWaterMark{
 		{Range: 1 << coord.RangeBits, Timestamp: 1}, {Range: 1}, {Range: 1, Timestamp: -1},
@@ -278,7 +278,7 @@ func marksMalformed(c *replicaCase) {
 			c.t.Errorf("low-water mark %d of range %d was accepted", f.Timestamp, f.Range)
 		}
 	}
-	c.marks(nil)
+	c.lowWaterMarks(nil)
 }
 
 func expiryKept(c *replicaCase) {

@@ -19,7 +19,7 @@ var promiseCases = []struct {
 	{"a lower ballot is rejected", lowerBallotRejected},
 	{"plain writes below a promise are rejected, repairs are not", plainBelowPromise},
 	{"a replica with a conditional version rejects what is below it", belowConditional},
-	{"a new version of a key must be above its promise", markIncludesPromise},
+	{"a new version of a key must be above its promise", lowWaterIncludesPromise},
 	{"other ballots wait until the holder releases its own", busyUntilReleased},
 	{"a proposal that a plain write has overtaken ends the wait, too", overtakenProposal},
 	{"a ballot is undecided until it is stored or released", undecidedBallots},
@@ -182,7 +182,7 @@ func belowConditional(c *replicaCase) {
 	c.holds("t", "k", last)
 }
 
-func markIncludesPromise(c *replicaCase) {
+func lowWaterIncludesPromise(c *replicaCase) {
 	c.open()
 	at := now()
 	c.apply("t", "k", version(at-10, "c1", "value"))
@@ -297,7 +297,7 @@ func expiresBeforeTimestamp(c *replicaCase) {
 			c.t.Fatal(call.Err)
 		}
 	}
-	c.markOf("t", "k", 0)
+	c.wantLowWater("t", "k", 0)
 }
 
 func promisesMove(c *replicaCase) {

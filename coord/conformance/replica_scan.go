@@ -243,29 +243,29 @@ func scanSince(c *replicaCase) {
 			c.t.Errorf("%s: changed keys are %v, want %v", what, got, want)
 		}
 	}
-	found, mark := scan(coord.Moment{})
+	found, since := scan(coord.Moment{})
 	want("since ever", found, map[string]bool{"same": true, "changed": true, "deleted": true})
-	found, _ = scan(mark)
+	found, _ = scan(since)
 	want("at once", found, map[string]bool{})
 	c.apply("t", "same", version(at, "c1", "old"))
 	c.apply("t", "changed", version(at+1, "c1", "new"))
 	c.apply("t", "deleted", deletion(at+1, "c1"))
 	c.repair("late", version(1, "c1", "written long ago"))
 	changes := map[string]bool{"changed": true, "deleted": true, "late": true}
-	found, again := scan(mark)
+	found, again := scan(since)
 	want("after changes", found, changes)
-	if !again.After(mark) {
-		c.t.Errorf("after changes the moment is %+v, want one after %+v", again, mark)
+	if !again.After(since) {
+		c.t.Errorf("after changes the moment is %+v, want one after %+v", again, since)
 	}
 	if c.suite.Reopen == nil {
 		return
 	}
 	c.r = c.suite.Reopen(c.t, c.r)
-	found, _ = scan(mark)
+	found, _ = scan(since)
 	want("after reopening", found, changes)
-	found, mark = scan(again)
+	found, since = scan(again)
 	want("after reopening, since the changes", found, map[string]bool{})
 	c.apply("t", "new", version(at, "c1", "v"))
-	found, _ = scan(mark)
+	found, _ = scan(since)
 	want("after a further write", found, map[string]bool{"new": true})
 }

@@ -27,14 +27,14 @@ var topologyCases = []struct {
 	{"pruning drops the selected keys of one keyspace", pruneSelected},
 	{"a drop of any size of value lets another one take its place", dropSizes},
 	{"a dropped placeholder leaves its promise, and no low-water mark", dropPlaceholder},
-	{"a dropped tombstone leaves a low-water mark", dropMark},
+	{"a dropped tombstone leaves a low-water mark", dropRaisesLowWater},
 	{"a dropped value that has not expired leaves no low-water mark", dropLive},
 	{"a dropped value that has expired leaves a low-water mark", dropExpired},
-	{"a write just above a low-water mark is accepted, however far ahead", aboveMark},
-	{"low-water marks outlast a reopening", markKept},
-	{"low-water marks are listed, and raised but not lowered", marksRaised},
+	{"a write just above a low-water mark is accepted, however far ahead", aboveLowWater},
+	{"low-water marks outlast a reopening", lowWaterKept},
+	{"low-water marks are listed, and raised but not lowered", lowWaterRaised},
 	{"raised low-water marks outlast a reopening", raisedKept},
-	{"low-water marks that no range can have are rejected", marksMalformed},
+	{"low-water marks that no range can have are rejected", lowWaterMalformed},
 	{"an expiry comes back as it is", expiryKept},
 	{"stripping drops expired values, and keeps their heads, checksums and moments", stripExpired},
 	{"a stripped version never replaces a whole copy", strippedKeepsWhole},
@@ -310,7 +310,7 @@ func epochOfScans(c *replicaCase) {
 		})
 		return err
 	}
-	marks := func(epoch uint64) error {
+	lowWater := func(epoch uint64) error {
 		_, err := askWith(c, coord.Header{Epoch: epoch}, coord.LowWaterMarksRequest{})
 		return err
 	}
@@ -322,7 +322,7 @@ func epochOfScans(c *replicaCase) {
 	at := uint64(1)
 	for name, ask := range map[string]func(uint64) error{
 		"scan": scan, "list": list, "garbage": garbage, "journal": journal, "incarnation": incarnation,
-		"checksums": sum, "low-water marks": marks, "raised low-water marks": raise,
+		"checksums": sum, "low-water marks": lowWater, "raised low-water marks": raise,
 	} {
 		at += 2
 		if err := ask(at); err != nil {

@@ -152,7 +152,7 @@ func concurrentTopologyChanges(t *testing.T, m *metadataTest) {
 		}
 	}
 	if topology := mustTopology(t, m, handles[1]); topology.Version != 3+callers || len(topology.Gone) != 1+callers {
-		t.Errorf("got version %d with %q, want version %d with a mark of each of %d callers",
+		t.Errorf("got version %d with %q, want version %d with a trace of each of %d callers",
 			topology.Version, topology.Gone, 3+callers, callers)
 	}
 }

@@ -2,8 +2,8 @@
 // stored keys, which are text: valid UTF-8 without NUL, and not empty.
 //
 // A key of database 0 that is valid text is stored unchanged, so all protocols share the key. Any other key is
-// stored as the longest valid prefix, a mark, and the rest in percent-encoding. Listings and watches of a prefix
-// therefore find the key. Keys of other databases begin with a second mark and the database's number.
+// stored as the longest valid prefix, a separator, and the rest in percent-encoding. Listings and watches of a prefix
+// therefore find the key. Keys of other databases begin with a reserved prefix and the database's number.
 //
 //	database  key         stored
 //	0         user:7      user:7
@@ -23,26 +23,26 @@ import (
 const Databases = 16
 
 // MaxBytes is the most bytes that Stored returns for a key of coord.MaxKeyBytes, after escaping.
-const MaxBytes = len(databaseMark) + 1 + len(escapeMark) + 3*coord.MaxKeyBytes
+const MaxBytes = len(databaseEscape) + 1 + len(escapeSeparator) + 3*coord.MaxKeyBytes
 
-// MarkByte begins escapeMark, databaseMark and the keys of leases and transactions. A key in storage that lacks
-// MarkByte is an unescaped key of Redis database 0.
-const MarkByte = 1
+// ReservedByte begins escapeSeparator, databaseEscape and the keys of leases and transactions. A key in storage that
+// lacks ReservedByte is an unescaped key of Redis database 0.
+const ReservedByte = 1
 
 const (
-	escapeMark   = "\x01%\x02"
-	databaseMark = "\x01db\x02"
-	digits       = "0123456789abcdef"
+	escapeSeparator = "\x01%\x02"
+	databaseEscape  = "\x01db\x02"
+	digits          = "0123456789abcdef"
 )
 
 // OtherDatabases is the prefix under which the keys of all Redis databases but 0 are stored.
-const OtherDatabases = databaseMark
+const OtherDatabases = databaseEscape
 
 // Stored returns the escaped name under which a key of Redis database db is stored. db must be below Databases.
 // The result never collides with the keys of leases and transactions.
 func Stored(db int, key string) string {
 	if n := plainBytes(key); n < len(key) || key == "" {
-		key = key[:n] + escapeMark + url.PathEscape(key[n:])
+		key = key[:n] + escapeSeparator + url.PathEscape(key[n:])
 	}
 	return databasePrefix(db) + key
 }
@@ -52,9 +52,9 @@ func Parse(stored string) (db int, key string, ok bool) {
 	key = stored
 	db = Database(stored)
 	if db > 0 {
-		key = stored[len(databaseMark)+1:]
+		key = stored[len(databaseEscape)+1:]
 	}
-	if plain, escaped, found := strings.Cut(key, escapeMark); found {
+	if plain, escaped, found := strings.Cut(key, escapeSeparator); found {
 		// A malformed escape needs no check here: encoding the key again will not reproduce the input.
 		rest, _ := url.PathUnescape(escaped)
 		key = plain + rest
@@ -64,7 +64,7 @@ func Parse(stored string) (db int, key string, ok bool) {
 
 // Database returns the Redis database of a key, given the name that Stored has returned.
 func Database(stored string) int {
-	if rest, found := strings.CutPrefix(stored, databaseMark); found && rest != "" {
+	if rest, found := strings.CutPrefix(stored, databaseEscape); found && rest != "" {
 		return max(strings.IndexByte(digits, rest[0]), 0)
 	}
 	return 0
@@ -81,7 +81,7 @@ func databasePrefix(db int) string {
 	if db == 0 {
 		return ""
 	}
-	return databaseMark + digits[db:db+1]
+	return databaseEscape + digits[db:db+1]
 }
 
 // plainBytes returns the length of the key's longest prefix that needs no escaping.
@@ -90,9 +90,9 @@ func plainBytes(key string) int {
 		switch r {
 		case 0:
 			return i
-		case MarkByte:
-			if (i == 0 && (coord.IsInternalKey(key) || strings.HasPrefix(key, databaseMark))) ||
-				strings.HasPrefix(key[i:], escapeMark) {
+		case ReservedByte:
+			if (i == 0 && (coord.IsInternalKey(key) || strings.HasPrefix(key, databaseEscape))) ||
+				strings.HasPrefix(key[i:], escapeSeparator) {
 				return i
 			}
 		case utf8.RuneError:

@@ -22,7 +22,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// A term begins with its type. None begins with 0, which storage nodes use for marks.
+// A term begins with its type. None begins with 0, which storage nodes use for opaque keys.
 const (
 	typeNull = 1 + iota
 	typeBoolean

@@ -76,7 +76,7 @@ func Run(ctx context.Context, words []string, env Env) int {
 	words = joinCompletionWords(words)
 	in := newInvocation(words, env)
 	defer in.out.flush()
-	return in.report(ctx, in.root().Run(ctx, append([]string{"coordinator"}, markArguments(words)...)))
+	return in.report(ctx, in.root().Run(ctx, append([]string{"coordinator"}, escapeArguments(words)...)))
 }
 
 // root returns the tree of all commands.
@@ -171,13 +171,13 @@ func category(name string, commands ...*cli.Command) []*cli.Command {
 	return commands
 }
 
-// mark is put before an argument that urfave/cli would take for a flag or for the end of the flags.
+// argumentEscape is put before an argument that urfave/cli would take for a flag or for the end of the flags.
 // A real argument cannot contain a NUL byte.
-const mark = "\x00"
+const argumentEscape = "\x00"
 
-// markArguments puts a NUL byte before negative numbers and texts such as " -x", so that the parser does not take them
-// for flags. A word that follows a flag stays unmarked, because the word may be the flag's value.
-func markArguments(words []string) []string {
+// escapeArguments puts a NUL byte before negative numbers and texts such as " -x", so that the parser does not take
+// them for flags. A word that follows a flag stays as it is, because the word may be the flag's value.
+func escapeArguments(words []string) []string {
 	words = slices.Clone(words)
 	for i, a := range words {
 		if a == "--" {
@@ -186,16 +186,16 @@ func markArguments(words []string) []string {
 		text := strings.TrimSpace(a)
 		_, err := strconv.ParseInt(text, 10, 64)
 		if strings.HasPrefix(text, "-") && (text != a || err == nil) && i > 0 && !strings.HasPrefix(words[i-1], "-") {
-			words[i] = mark + a
+			words[i] = argumentEscape + a
 		}
 	}
 	return words
 }
 
-// args returns the arguments of a command, without the prefix that markArguments has added.
+// args returns the arguments of a command, without the prefix that escapeArguments has added.
 func args(c *cli.Command) (all []string) {
 	for _, a := range c.Args().Slice() {
-		all = append(all, strings.TrimPrefix(a, mark))
+		all = append(all, strings.TrimPrefix(a, argumentEscape))
 	}
 	return all
 }

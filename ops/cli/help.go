@@ -77,8 +77,9 @@ func joinCompletionWords(words []string) []string {
 		return words
 	}
 	last := len(words) - 1
-	line := strings.NewReplacer(mark+":"+mark, ":", mark+"="+mark, "=").Replace(strings.Join(words[:last], mark))
-	return append(strings.Split(line, mark), words[last])
+	const nul = argumentEscape
+	line := strings.NewReplacer(nul+":"+nul, ":", nul+"="+nul, "=").Replace(strings.Join(words[:last], nul))
+	return append(strings.Split(line, nul), words[last])
 }
 
 // candidates returns the levels, tenants or storage nodes that may follow the word typed. Errors yield no candidates.

@@ -82,7 +82,7 @@ func formatUndoKeys(t *undo.Result) (text string) {
 		text += "\nThese keys were in a transaction with a conflict, and may not agree with it:\n"
 	}
 	for _, key := range t.Torn.First {
-		text += fmt.Sprintf("  %s: written together with %s\n", key.Label(), formatTransactionConflicts(&key.Marks))
+		text += fmt.Sprintf("  %s: written together with %s\n", key.Label(), formatTransactionConflicts(&key.Caveats))
 	}
 	text += formatOmitted(t.Torn.Count, t.Torn.First)
 
@@ -104,7 +104,7 @@ func formatOmitted(count int64, listed []undo.Decision) string {
 	return fmt.Sprintf("  and %d more (-json lists all keys)\n", more)
 }
 
-func formatTransactionConflicts(m *undo.Marks) string {
+func formatTransactionConflicts(m *undo.Caveats) string {
 	var labels []string
 	for _, name := range m.TransactionConflicts {
 		labels = append(labels, name.Label())

@@ -83,12 +83,12 @@ func TestBadFiles(t *testing.T) {
 			}
 			var want []string
 			for i, line := range strings.Split(string(text), "\n") {
-				_, marks, ok := strings.Cut(line, "# ERROR: ")
+				_, faults, ok := strings.Cut(line, "# ERROR: ")
 				if !ok {
 					continue
 				}
-				for mark := range strings.SplitSeq(marks, " | ") {
-					want = append(want, fmt.Sprintf("%d: %s", i+1, mark))
+				for fault := range strings.SplitSeq(faults, " | ") {
+					want = append(want, fmt.Sprintf("%d: %s", i+1, fault))
 				}
 			}
 			_, err = Load(Source{Path: file})

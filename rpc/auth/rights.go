@@ -43,7 +43,7 @@ func parseGrant(text string) (Grant, error) {
 	}
 	g := Grant{Tenant: parts[0], Write: parts[1] == "write", Prefix: parts[2]}
 	// Without this byte, a prefix matches the escaped name of a key exactly if it matches the key.
-	if strings.IndexByte(g.Prefix, keyname.MarkByte) >= 0 {
+	if strings.IndexByte(g.Prefix, keyname.ReservedByte) >= 0 {
 		return Grant{}, errors.New("the prefix holds U+0001, want none")
 	}
 	return g, cmp.Or(check.Tenant(g.Tenant), check.Text("prefix", g.Prefix, 0, coord.MaxKeyBytes))

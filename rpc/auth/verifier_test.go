@@ -362,16 +362,16 @@ func TestBadKeys(t *testing.T) {
 // Errors never contain anything from the token.
 func TestErrorsHoldNoTokenParts(t *testing.T) {
 	v := verifier(t, nil)
-	const mark = "MARKER"
-	c := claims("sub", mark, "iss", mark, "aud", mark, "jti", mark)
+	const canary = "MARKER"
+	c := claims("sub", canary, "iss", canary, "aud", canary, "jti", canary)
 	for _, token := range []string{
-		mark, mark + "." + mark + "." + mark,
-		sign(t, "HS256", map[string]any{"kid": mark, "typ": mark}, c, secret),
+		canary, canary + "." + canary + "." + canary,
+		sign(t, "HS256", map[string]any{"kid": canary, "typ": canary}, c, secret),
 		sign(t, "HS256", map[string]any{"kid": "HS256"}, c, secret),
-		sign(t, "none", kid(mark), c, jwt.UnsafeAllowNoneSignatureType),
+		sign(t, "none", kid(canary), c, jwt.UnsafeAllowNoneSignatureType),
 	} {
 		_, err := v.Verify(token)
-		if err == nil || strings.Contains(err.Error(), mark) {
+		if err == nil || strings.Contains(err.Error(), canary) {
 			t.Errorf("error is %v", err)
 		}
 	}

@@ -97,7 +97,7 @@ func (c *call) check() *Error {
 		return invalid(true, fmt.Sprintf("TTL is %v, want at least 0", c.ttl))
 	}
 	mostKey := coord.MaxKeyBytes
-	if len(c.key) > mostKey && strings.IndexByte(c.key, keyname.MarkByte) >= 0 {
+	if len(c.key) > mostKey && strings.IndexByte(c.key, keyname.ReservedByte) >= 0 {
 		mostKey = keyname.MaxBytes
 	}
 	for _, field := range [...]struct {

@@ -65,10 +65,11 @@ func (g *Gate) logFailure(c *Call) {
 	}
 }
 
-// markBackup marks the log at the end of a backup, so that a copy from right afterwards is known to reach that far.
-func (g *Gate) markBackup(c *Call) {
+// heartbeatAfterBackup writes a heartbeat to the log at the end of a backup, so that a copy from right afterwards is
+// known to reach that far.
+func (g *Gate) heartbeatAfterBackup(c *Call) {
 	if g.opts.Writes != nil && c.Err == nil && c.Method.Name == "EndBackup" {
-		g.opts.Writes.Mark()
+		g.opts.Writes.Heartbeat()
 	}
 }
 

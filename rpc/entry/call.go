@@ -235,7 +235,7 @@ func (g *Gate) report(c *Call) {
 		g.audit.record(c)
 	}
 	g.logFailure(c)
-	g.markBackup(c)
+	g.heartbeatAfterBackup(c)
 }
 
 // rejection returns why an ended call was rejected, or "". An absent key, an unmet condition and a failure

@@ -108,9 +108,9 @@ func (b *bucket) hasLoan(now time.Time) bool {
 // installments is how one large request pays a bucket as it goes. The zero value has nothing to pay, and never waits.
 // It needs the same lock as its bucket.
 type installments struct {
-	bucket *bucket
-	left   int     // left is the known cost that is not in the loan yet.
-	mark   float64 // mark is the result of the last bucket.owe.
+	bucket   *bucket
+	left     int     // left is the known cost that is not in the loan yet.
+	paidUpAt float64 // paidUpAt is the result of the last bucket.owe.
 }
 
 // setLeft keeps bucket.promised up to date. One request counts for at most maxPromised, so that it leaves room for
@@ -126,7 +126,7 @@ func (p *installments) setLeft(left int) {
 // owe adds the next n tokens of the request to the loan.
 func (p *installments) owe(n int, now time.Time) {
 	if p.bucket != nil && n > 0 {
-		p.mark = p.bucket.owe(n, now)
+		p.paidUpAt = p.bucket.owe(n, now)
 		p.setLeft(max(p.left-n, 0))
 	}
 }
@@ -137,7 +137,7 @@ func (p *installments) unpaid(now time.Time) float64 {
 		return 0
 	}
 	p.bucket.refill(now)
-	return max(p.mark-p.bucket.paid, 0)
+	return max(p.paidUpAt-p.bucket.paid, 0)
 }
 
 // lead is how far a request may run ahead of its payments. Otherwise the loan would be empty, and lose its share

@@ -32,14 +32,14 @@ func readEntries(req coord.IndexRequest, m *storagepb.ScanResponse) (coord.ScanP
 	return readListing(req.ListRequest, m)
 }
 
-func markedKeyMessage(key coord.MarkedKey) *storagepb.MarkedKey {
+func opaqueKeyMessage(key coord.OpaqueKey) *storagepb.MarkedKey {
 	return &storagepb.MarkedKey{Position: positionMessage(&key.Position), Locked: key.Locked}
 }
 
-func readMarkedKey(m *storagepb.MarkedKey) coord.MarkedKey {
+func readOpaqueKey(m *storagepb.MarkedKey) coord.OpaqueKey {
 	p := m.Position
 	at := coord.Position{Token: ring.Token(p.GetToken()), Keyspace: p.GetKeyspace(), Key: strings.Clone(p.GetKey())}
-	return coord.MarkedKey{Position: at, Locked: m.Locked}
+	return coord.OpaqueKey{Position: at, Locked: m.Locked}
 }
 
 func indexProgressMessage(p coord.IndexProgress) *storagepb.IndexProgress {

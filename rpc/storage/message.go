@@ -183,12 +183,12 @@ func lowWaterMarkMessage(m coord.LowWaterMark) *storagepb.LowWaterMark {
 	return &storagepb.LowWaterMark{Range: uint32(m.Range), Timestamp: m.Timestamp}
 }
 
-// readLowWaterMark decodes a mark, so that an invalid range stays invalid.
+// readLowWaterMark decodes a low-water mark, so that an invalid range stays invalid.
 func readLowWaterMark(m *storagepb.LowWaterMark) coord.LowWaterMark {
 	return coord.LowWaterMark{Range: uint16(min(m.Range, math.MaxUint16)), Timestamp: m.Timestamp}
 }
 
-// readLowWaterMarks decodes the marks of a node, which must be fit to raise those of another.
+// readLowWaterMarks decodes the low-water marks of a node, which must be fit to raise those of another.
 func readLowWaterMarks(messages []*storagepb.LowWaterMark) ([]coord.LowWaterMark, error) {
 	marks := convert.Each(messages, readLowWaterMark)
 	if err := (coord.LowWaterMarksRequest{Raise: marks}).Check(); err != nil {

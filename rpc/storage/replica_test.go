@@ -27,7 +27,7 @@ type memoryReplica struct {
 	held        map[coord.Position]coord.Version
 	fail        error // of every call
 	epoch       uint64
-	mark        int64 // of every head and read
+	lowWater    int64 // of every head and read
 	incarnation uint64
 	clock       time.Duration
 	wall        time.Time
@@ -133,7 +133,7 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 	case coord.CallApply:
 		r.callIncarnation = c.Incarnation
 		r.callHeartbeat = c.NodeClock
-		store, err := acceptor.Admit(&held.Head, r.mark, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(),
+		store, err := acceptor.Admit(&held.Head, r.lowWater, coord.Ballot{}, &c.Version.Head, c.Intent, time.Now(),
 			coord.DefaultMaxClockOffset)
 		if err != nil {
 			return err
@@ -145,7 +145,7 @@ func (r *memoryReplica) answer(c *coord.Call) error {
 		}
 	}
 	c.Held = held
-	c.LowWaterMark = r.mark
+	c.LowWaterMark = r.lowWater
 	if c.Kind != coord.CallRead {
 		c.Held.Value = nil
 	}

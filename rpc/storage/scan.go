@@ -114,16 +114,16 @@ func readScanRequest(m *storagepb.ScanRequest) coord.NodeRequest {
 	}
 }
 
-// isAmbiguous reports whether a message has the marks of several requests.
+// isAmbiguous reports whether a message has the fields of several requests.
 func isAmbiguous(m *storagepb.ScanRequest) bool {
-	marks := 0
+	kinds := 0
 	byName := m.Order != 0 || m.Claim != 0 || m.Index != 0
-	for _, marked := range [...]bool{byName, m.Incarnation, m.Journal, m.Snapshot != 0, m.DeadFor != 0} {
-		if marked {
-			marks++
+	for _, present := range [...]bool{byName, m.Incarnation, m.Journal, m.Snapshot != 0, m.DeadFor != 0} {
+		if present {
+			kinds++
 		}
 	}
-	return marks > 1 || (m.Since != nil && m.Snapshot == 0) || (m.Index != 0 && m.Claim != 0)
+	return kinds > 1 || (m.Since != nil && m.Snapshot == 0) || (m.Index != 0 && m.Claim != 0)
 }
 
 // isListing reports whether a message asks for something that only a listing offers. Otherwise a scan has its page.

@@ -9,17 +9,19 @@ import (
 
 // change is a row of tenant_changes. Triggers write that log, so it also has the changes that were made by hand.
 type change struct {
-	mark coord.ChangeMark
-	id   string
+	position coord.ChangePosition
+	id       string
 }
 
 func scanChange(row Row) (c change, err error) {
-	err = row.Scan(&c.mark.Number, &c.mark.Nonce, &c.id)
+	err = row.Scan(&c.position.Number, &c.position.Nonce, &c.id)
 	return c, err
 }
 
 // ChangedRecords implements coord.Metadata.
-func (s *Store) ChangedRecords(ctx context.Context, since coord.ChangeMark) (changes coord.RecordChanges, err error) {
+func (s *Store) ChangedRecords(
+	ctx context.Context, since coord.ChangePosition,
+) (changes coord.RecordChanges, err error) {
 	err = s.read(ctx, "list changed tenant records", func(tx Tx) (err error) {
 		changes, err = changedRecords(tx, since)
 		return err
@@ -27,7 +29,7 @@ func (s *Store) ChangedRecords(ctx context.Context, since coord.ChangeMark) (cha
 	return changes, err
 }
 
-func changedRecords(tx Tx, since coord.ChangeMark) (changes coord.RecordChanges, err error) {
+func changedRecords(tx Tx, since coord.ChangePosition) (changes coord.RecordChanges, err error) {
 	var epoch uint64
 	_, err = tx.Get([]any{&epoch}, "SELECT epoch FROM topology")
 	if err != nil || coord.ClusterVersionOf(epoch) < coord.ClusterVersion4 {
@@ -39,17 +41,17 @@ func changedRecords(tx Tx, since coord.ChangeMark) (changes coord.RecordChanges,
 	if err != nil || len(log) == 0 {
 		return changes, err
 	}
-	changes.Mark = log[0].mark
-	changes.Complete = since == changes.Mark
-	if changes.Complete || since == (coord.ChangeMark{}) {
+	changes.End = log[0].position
+	changes.Complete = since == changes.End
+	if changes.Complete || since == (coord.ChangePosition{}) {
 		return changes, nil
 	}
 
 	log, err = list(tx, scanChange, selectChanges+"WHERE number >= $1 ORDER BY number", since.Number)
-	if err != nil || len(log) == 0 || log[0].mark != since {
+	if err != nil || len(log) == 0 || log[0].position != since {
 		return changes, err
 	}
-	changes.Mark = log[len(log)-1].mark
+	changes.End = log[len(log)-1].position
 	changes.Records, changes.Complete, err = recordsOf(tx, log[1:])
 	return changes, err
 }

@@ -13,8 +13,8 @@ import (
 // The store, each node and memory can tell in which records they differ from that set. All other records are equal,
 // so a comparison of the differences proves as much as a comparison of everything. A baseline is immutable.
 type baseline struct {
-	mark     coord.ChangeMark // mark identifies the set to the store.
-	checksum uint64           // checksum identifies the set to the nodes.
+	position coord.ChangePosition // position identifies the set to the store.
+	checksum uint64               // checksum identifies the set to the nodes.
 }
 
 // errNoBaseline means that all records must be compared, because the store or a node cannot continue from a baseline.
@@ -44,26 +44,26 @@ func (c *Catalog) loadRecords(ctx context.Context, s scope, stored *state) (err 
 		return c.loadChanges(ctx, s.since, stored)
 	}
 	if s.all {
-		// The mark comes first, so that the next comparison finds what changes between the pages.
-		latest, err := c.guard.ChangedRecords(ctx, coord.ChangeMark{})
+		// The position comes first, so that the next comparison finds what changes between the pages.
+		latest, err := c.guard.ChangedRecords(ctx, coord.ChangePosition{})
 		if err != nil {
 			return err
 		}
-		stored.mark = latest.Mark
+		stored.position = latest.End
 	}
 	stored.tenants, err = s.list(ctx, c.guard.TenantRecords)
 	return err
 }
 
 func (c *Catalog) loadChanges(ctx context.Context, since *baseline, stored *state) error {
-	changes, err := c.guard.ChangedRecords(ctx, since.mark)
+	changes, err := c.guard.ChangedRecords(ctx, since.position)
 	if err != nil {
 		return err
 	}
 	if !changes.Complete || slices.ContainsFunc(changes.Records, c.memory.precedesBaseline) {
 		return errNoBaseline
 	}
-	stored.mark = changes.Mark
+	stored.position = changes.End
 	stored.tenants = byID(changes.Records)
 	return nil
 }
@@ -112,7 +112,7 @@ func (m *memory) precedesBaseline(r coord.TenantRecord) bool {
 // resetBaseline makes all records of the store the baseline. m has them already. The caller holds m.mu.
 func (m *memory) resetBaseline(stored *state) {
 	m.dropBaseline()
-	if stored.mark == (coord.ChangeMark{}) {
+	if stored.position == (coord.ChangePosition{}) {
 		return
 	}
 	checksum := m.sum
@@ -122,7 +122,7 @@ func (m *memory) resetBaseline(stored *state) {
 			checksum ^= checksumOf(seen) ^ checksumOf(r)
 		}
 	}
-	m.baseline = &baseline{stored.mark, checksum}
+	m.baseline = &baseline{stored.position, checksum}
 }
 
 // advanceBaseline adds the store's changes in r to the baseline. m has them already. The caller holds m.mu.
@@ -140,7 +140,7 @@ func (m *memory) advanceBaseline(r *round) {
 		return
 	}
 
-	m.baseline = &baseline{r.stored.mark, checksum}
+	m.baseline = &baseline{r.stored.position, checksum}
 	for id, record := range r.stored.tenants {
 		if record == m.seen.tenants[id] {
 			delete(m.superseded, id)

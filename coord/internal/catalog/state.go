@@ -32,7 +32,7 @@ var (
 type state struct {
 	topology coord.Topology
 	tenants  map[string]coord.TenantRecord
-	mark     coord.ChangeMark // mark is set if the store has sent the records, for a scope that covers all.
+	position coord.ChangePosition // position is set if the store has sent the records, for a scope that covers all.
 }
 
 func (s *state) clone() state { return state{topology: s.topology, tenants: maps.Clone(s.tenants)} }

@@ -66,7 +66,7 @@ func (d *Disk) rise(generation uint64) bool {
 }
 
 // compare marks the disk as an outdated copy if the counter that the node has reported (generation) is below known,
-// and clears the mark otherwise. known is the counter's highest value that was known before the node was asked.
+// and as current otherwise. known is the counter's highest value that was known before the node was asked.
 func (d *Disk) compare(generation, known uint64) {
 	d.rise(max(generation, known))
 	if generation < known {

@@ -240,7 +240,7 @@ func appendPages(
 	for i, p := range peers {
 		if page := pages[p]; errs[i] == nil {
 			page.Items = append(page.Items, rest[i].Items...)
-			page.Marks = append(page.Marks, rest[i].Marks...) // Each part needs the marks of its own instant.
+			page.Opaque = append(page.Opaque, rest[i].Opaque...) // Each part needs the opaque keys of its own instant.
 			page.Next = rest[i].Next
 			if rest[i].NewestGap.After(page.NewestGap) {
 				page.NewestGap = rest[i].NewestGap

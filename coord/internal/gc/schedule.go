@@ -38,24 +38,24 @@ func (k *Collector) Collect(ctx context.Context) error {
 // collectAll collects garbage periodically until ctx ends.
 func (k *Collector) collectAll(ctx context.Context) {
 	const what = "collect tombstones"
-	mark := bookmark{collector: k}
-	collect := func(ctx context.Context) error { return k.collectFrom(ctx, &mark) }
+	progress := bookmark{collector: k}
+	collect := func(ctx context.Context) error { return k.collectFrom(ctx, &progress) }
 
 	// An interrupted collection does not wait for a whole interval, but the nodes get time to connect.
-	mark.load(ctx)
-	if mark.stored && backoff.Sleep(ctx, minCollectInterval) {
+	progress.load(ctx)
+	if progress.stored && backoff.Sleep(ctx, minCollectInterval) {
 		k.cluster.Report(ctx, what, collect(ctx))
 	}
 	k.cluster.Repeat(ctx, min(max(k.options.TombstoneGrace/24, minCollectInterval), maxCollectInterval), what, collect)
 }
 
 // collectFrom runs one periodic collection, which begins where the previous one was interrupted.
-func (k *Collector) collectFrom(ctx context.Context, mark *bookmark) error {
+func (k *Collector) collectFrom(ctx context.Context, progress *bookmark) error {
 	c := newCollection(k)
-	mark.savedAt = time.Now()
-	err := c.run(ctx, mark.next, func(next ring.Token, done float64) {
+	progress.savedAt = time.Now()
+	err := c.run(ctx, progress.next, func(next ring.Token, done float64) {
 		k.collectProgress.Store(&done)
-		mark.advance(ctx, next)
+		progress.advance(ctx, next)
 	})
 	if errors.Is(err, errRingChanges) {
 		return nil
@@ -66,7 +66,7 @@ func (k *Collector) collectFrom(ctx context.Context, mark *bookmark) error {
 
 	k.oldestDeath.Store(c.left.death)
 	k.collectProgress.Store(new(1.0))
-	mark.clear(ctx)
+	progress.clear(ctx)
 	return nil
 }
 

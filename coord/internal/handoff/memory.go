@@ -45,7 +45,7 @@ func (m *memory) queue(node string) *queue {
 	return m.queues[node]
 }
 
-func (q *queue) mark(r uint16, dropped bool) { q.dirty[r] = q.dirty[r] || dropped }
+func (q *queue) markDirty(r uint16, dropped bool) { q.dirty[r] = q.dirty[r] || dropped }
 
 // add keeps the newest hint for each node and key, as far as the limits allow. first reports whether nothing was
 // waiting for the node.
@@ -61,7 +61,7 @@ func (m *memory) add(h coord.Hint) (first bool) {
 		m.remove(q, &old)
 	}
 	full := m.count >= maxHints || m.stats.MemoryBytes+h.Size() > maxHintBytes
-	q.mark(coord.RangeOf(h.Token), full)
+	q.markDirty(coord.RangeOf(h.Token), full)
 	if full {
 		m.stats.Dropped++
 		return first
@@ -129,7 +129,7 @@ func (m *memory) drop(expired func(time.Time) bool) {
 		for _, h := range q.hints {
 			if expired(h.Since) {
 				m.remove(q, &h)
-				q.mark(coord.RangeOf(h.Token), true)
+				q.markDirty(coord.RangeOf(h.Token), true)
 				m.stats.Dropped++
 			} else if q.oldest.IsZero() || h.Since.Before(q.oldest) {
 				q.oldest = h.Since

@@ -18,9 +18,9 @@ type indexScan struct {
 	tenant  *coord.Tenant
 	members *cluster.MemberScan
 
-	// placed has the marked keys that the page has read. Such a read replaces all entries and marks of its key.
+	// placed has the opaque keys that the page has read. Such a read replaces all that the nodes show of its key.
 	placed map[string]candidate
-	// excess is the last page that a node has refused because it has too many marks.
+	// excess is the last page that a node has refused because it has too many opaque keys.
 	excess atomic.Pointer[coord.ScanPage]
 }
 
@@ -29,9 +29,9 @@ func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
 	id := p.plan.index.ID()
 	s.members.Ask = func(ctx context.Context, peer *cluster.Peer, req coord.ListRequest) (coord.ScanPage, error) {
 		entries, err := cluster.Ask(ctx, v, peer, coord.IndexRequest{ListRequest: req, Index: id, Fixed: p.plan.fixed})
-		if entries.MoreMarks {
+		if entries.MoreOpaque {
 			s.excess.Store(new(entries))
-			return coord.ScanPage{Visited: entries.Visited}, errTooManyMarks
+			return coord.ScanPage{Visited: entries.Visited}, errTooManyOpaque
 		}
 		return entries, err
 	}
@@ -50,7 +50,7 @@ func (s *indexScan) next(ctx context.Context, after string, limit int) (result s
 	}
 
 	shown := s.newEvidence(responses)
-	if err := s.placeMarked(ctx, shown); err != nil {
+	if err := s.placeOpaque(ctx, shown); err != nil {
 		return result, err
 	}
 	result.candidates = s.judge(ctx, found, shown)
@@ -80,10 +80,10 @@ func (s *indexScan) askNodes(ctx context.Context, req coord.ListRequest) ([]clus
 		s.cost.Visited += s.members.Visited() - before
 
 		excess := s.excess.Swap(nil)
-		if excess == nil || !errors.Is(err, coord.ErrNoQuorum) || attempt == maxMarkAttempts {
+		if excess == nil || !errors.Is(err, coord.ErrNoQuorum) || attempt == maxOpaqueAttempts {
 			return responses, err
 		}
-		if err := s.endLocks(ctx, excess.Marks); err != nil {
+		if err := s.endLocks(ctx, excess.Opaque); err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +105,7 @@ func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *
 		}
 
 		_, placed := s.placed[c.key]
-		committed := !shown.isMarked(c.key) && s.members.Committed(s.tenant, entry)
+		committed := !shown.isOpaque(c.key) && s.members.Committed(s.tenant, entry)
 		switch {
 		case placed:
 			c.state = rejected

@@ -3,10 +3,10 @@
 // The indexes are local, as in Cassandra: each node indexes the versions that it holds, and a query is a listing in
 // another order. plan.go chooses the index, entries.go merges the pages of the nodes, and page.go filters the result.
 //
-// The invariant: a node shows every term of the version that it holds, by an entry or by a mark, which says that the
-// terms are unknown. Every quorum includes a node with a key's committed version, or a later one. So if a quorum shows
-// nothing, the key does not match, or a write that is running or in doubt says so. What some nodes show is trusted only
-// if a majority has that version, and is otherwise read at quorum.
+// The invariant: a node shows every term of the version that it holds, by an entry, or else calls the key opaque, which
+// says that the terms are unknown. Every quorum includes a node with a key's committed version, or a later one. So if a
+// quorum shows nothing, the key does not match, or a write that is running or in doubt says so. What some nodes show is
+// trusted only if a majority has that version, and is otherwise read at quorum.
 //
 // The command "make test PART=query" tests this package.
 package query

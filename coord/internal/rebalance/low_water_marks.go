@@ -12,8 +12,8 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// markTable contains, for each token range, the highest timestamp of a tombstone that a node has collected, or 0.
-type markTable [1 << coord.RangeBits]int64
+// lowWaterTable contains, for each token range, the highest timestamp of a tombstone that a node has collected, or 0.
+type lowWaterTable [1 << coord.RangeBits]int64
 
 // Low-water marks keep new versions above collected tombstones: a write reads the marks from a quorum, and issues
 // a version above everything that was collected. When a range moves, the range's marks move as versions do. The
@@ -23,22 +23,22 @@ type markTable [1 << coord.RangeBits]int64
 //
 // The horizon (see coord.ForgetRequest) moves with the same quorums, but apart, because it concerns only stamped keys.
 
-// nodeMarks has the low-water marks that a node holds or must store: the timestamp that new versions in each range
+// nodeLowWater has the low-water marks that a node holds or must store: the timestamp that new versions in each range
 // must exceed (coord.LowWaterMark).
-type nodeMarks struct {
+type nodeLowWater struct {
 	marks   []coord.LowWaterMark // marks is sorted by range.
 	horizon int64
 }
 
-type marksByNode map[*cluster.Peer]nodeMarks
+type lowWaterByNode map[*cluster.Peer]nodeLowWater
 
-func (m marksByNode) nodes() []*cluster.Peer { return slices.Collect(maps.Keys(m)) }
+func (m lowWaterByNode) nodes() []*cluster.Peer { return slices.Collect(maps.Keys(m)) }
 
-// movedMarks returns the low-water marks (timestamps that new versions must exceed) that the new replicas of the moving
-// spans must store, computed from the responses of all nodes. Even a node that has responded with a higher mark must
-// store the moved mark, because the higher value may have been only a Paxos promise for another key.
-func movedMarks(moves []rangeMove, responses marksByNode) marksByNode {
-	held := make(map[*cluster.Peer]*markTable, len(responses))
+// movedLowWater returns the low-water marks (timestamps that new versions must exceed) that the new replicas of the
+// moving spans must store, computed from the responses of all nodes. Even a node that has responded with a higher mark
+// must store the moved mark, because the higher value may have been only a Paxos promise for another key.
+func movedLowWater(moves []rangeMove, responses lowWaterByNode) lowWaterByNode {
+	held := make(map[*cluster.Peer]*lowWaterTable, len(responses))
 	var horizon int64
 	for p, a := range responses {
 		horizon = max(horizon, a.horizon)
@@ -46,8 +46,8 @@ func movedMarks(moves []rangeMove, responses marksByNode) marksByNode {
 	}
 
 	// Any old replica may be the only one that has dropped a tombstone or made a promise. So each new replica gets the
-	// highest mark of them all.
-	wanted := make(map[*cluster.Peer]*markTable)
+	// highest low-water mark of them all.
+	wanted := make(map[*cluster.Peer]*lowWaterTable)
 	for _, s := range moves {
 		asked := s.asked()
 		for r := coord.RangeOf(s.First); r <= coord.RangeOf(s.Last); r++ {
@@ -62,16 +62,16 @@ func movedMarks(moves []rangeMove, responses marksByNode) marksByNode {
 					continue
 				}
 				if wanted[p] == nil {
-					wanted[p] = new(markTable)
+					wanted[p] = new(lowWaterTable)
 				}
 				wanted[p][r] = max(wanted[p][r], highest)
 			}
 		}
 	}
 
-	raises := marksByNode{}
+	raises := lowWaterByNode{}
 	for p, table := range wanted {
-		raise := nodeMarks{horizon: horizon}
+		raise := nodeLowWater{horizon: horizon}
 		for r, timestamp := range table {
 			if timestamp != 0 {
 				raise.marks = append(raise.marks, coord.LowWaterMark{Range: uint16(r), Timestamp: timestamp})
@@ -82,8 +82,8 @@ func movedMarks(moves []rangeMove, responses marksByNode) marksByNode {
 	return raises
 }
 
-func tableOf(marks []coord.LowWaterMark) *markTable {
-	t := new(markTable)
+func tableOf(marks []coord.LowWaterMark) *lowWaterTable {
+	t := new(lowWaterTable)
 	for _, f := range marks {
 		if int(f.Range) < len(t) {
 			t[f.Range] = max(t[f.Range], f.Timestamp)
@@ -92,9 +92,9 @@ func tableOf(marks []coord.LowWaterMark) *markTable {
 	return t
 }
 
-// marksRaised returns an error unless a quorum of the span's new replicas has stored the old replicas' low-water marks
-// (timestamps that new versions must exceed). missing are the nodes that have not stored their marks.
-func (s *rangeMove) marksRaised(missing []*cluster.Peer) error {
+// lowWaterRaised returns an error unless a quorum of the span's new replicas has stored the old replicas' low-water
+// marks (timestamps that new versions must exceed). missing are the nodes that have not stored their marks.
+func (s *rangeMove) lowWaterRaised(missing []*cluster.Peer) error {
 	factors := s.factors
 	if s.m.Kind == coord.MigrationResize {
 		factors = []int{s.m.To}
@@ -110,23 +110,23 @@ func (s *rangeMove) marksRaised(missing []*cluster.Peer) error {
 	return nil
 }
 
-// moveMarks copies the low-water marks (timestamps that new versions must exceed) from the old to the new replicas.
-func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
-	if cp.MarksMoved {
+// moveLowWater copies the low-water marks (timestamps that new versions must exceed) from the old to the new replicas.
+func (cp *streaming) moveLowWater(ctx context.Context, moves []rangeMove) error {
+	if cp.LowWaterMoved {
 		return nil
 	}
 
-	// Without a member of every old quorum, the highest mark could be missing.
+	// Without a member of every old quorum, the highest low-water mark could be missing.
 	var asked []*cluster.Peer
 	for _, s := range moves {
 		asked = cluster.Union(asked, s.asked())
 	}
-	held, failure := cp.raiseMarks(ctx, asked, nil, fences(cp.m, moves...))
+	held, failure := cp.raiseLowWater(ctx, asked, nil, fences(cp.m, moves...))
 	if err := allFenced(moves, cluster.Among(held.nodes())); err != nil {
 		return errors.Join(err, failure)
 	}
 
-	raises := movedMarks(moves, held)
+	raises := movedLowWater(moves, held)
 	gaining := slices.DeleteFunc(asked, func(p *cluster.Peer) bool {
 		_, gains := raises[p]
 		return !gains
@@ -134,34 +134,34 @@ func (cp *streaming) moveMarks(ctx context.Context, moves []rangeMove) error {
 	shortfall := func(responded []*cluster.Peer) error {
 		missing := cluster.Without(gaining, responded)
 		for _, s := range moves {
-			if err := s.marksRaised(missing); err != nil {
+			if err := s.lowWaterRaised(missing); err != nil {
 				return err
 			}
 		}
 		return nil
 	}
 	enough := func(responded []*cluster.Peer) bool { return shortfall(responded) == nil }
-	held, failure = cp.raiseMarks(ctx, gaining, raises, enough)
+	held, failure = cp.raiseLowWater(ctx, gaining, raises, enough)
 	if err := shortfall(held.nodes()); err != nil {
 		return errors.Join(err, failure)
 	}
 
-	cp.MarksMoved = true
+	cp.LowWaterMoved = true
 	return cp.checkpoint(ctx, true)
 }
 
-// raiseMarks raises the nodes' low-water marks (timestamps that new versions must exceed), and returns each node's
+// raiseLowWater raises the nodes' low-water marks (timestamps that new versions must exceed), and returns each node's
 // marks. A node without a raise is only read. failure joins the errors of the nodes that did not respond.
-func (cp *streaming) raiseMarks(
-	ctx context.Context, peers []*cluster.Peer, raises marksByNode, enough cluster.Enough,
-) (responses marksByNode, failure error) {
+func (cp *streaming) raiseLowWater(
+	ctx context.Context, peers []*cluster.Peer, raises lowWaterByNode, enough cluster.Enough,
+) (responses lowWaterByNode, failure error) {
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	held, errs := cluster.AskEnough(ctx, peers, enough, protocol.MaintenanceStragglerWait,
-		func(ctx context.Context, p *cluster.Peer) (nodeMarks, error) {
+		func(ctx context.Context, p *cluster.Peer) (nodeLowWater, error) {
 			return raises[p].send(ctx, cp.v, p)
 		})
-	responses = marksByNode{}
+	responses = lowWaterByNode{}
 	for i, p := range peers {
 		if errs[i] == nil {
 			responses[p] = held[i]
@@ -172,11 +172,11 @@ func (cp *streaming) raiseMarks(
 	return responses, failure
 }
 
-func (r nodeMarks) send(ctx context.Context, v *cluster.View, p *cluster.Peer) (nodeMarks, error) {
+func (r nodeLowWater) send(ctx context.Context, v *cluster.View, p *cluster.Peer) (nodeLowWater, error) {
 	marks, err := cluster.Ask(ctx, v, p, coord.LowWaterMarksRequest{Raise: r.marks})
 	var held coord.ForgetResponse
 	if err == nil {
 		held, err = cluster.Ask(ctx, v, p, coord.ForgetRequest{Raise: r.horizon})
 	}
-	return nodeMarks{marks, held.Horizon}, err
+	return nodeLowWater{marks, held.Horizon}, err
 }

@@ -56,9 +56,9 @@ func (cp *streaming) run(ctx context.Context) error {
 		return err
 	}
 
-	// The marks are all that is left of dropped tombstones. Without them, a new version of a key could get a lower
-	// timestamp than its deletion.
-	if err := cp.moveMarks(ctx, moves); err != nil {
+	// The low-water marks are all that is left of dropped tombstones. Without them, a new version of a key could get a
+	// lower timestamp than its deletion.
+	if err := cp.moveLowWater(ctx, moves); err != nil {
 		return err
 	}
 

@@ -56,7 +56,7 @@ func Key(request *coord.IdempotentRequest) string {
 	if request.Stamp != 0 {
 		return request.Stamp.Key(name)
 	}
-	return coord.ReceiptKey(coord.RequestMark + name)
+	return coord.ReceiptKey(coord.RequestPrefix + name)
 }
 
 // maxTagBytes keeps the name of a record with a hash tag short enough for coord.EndsByAge.

@@ -282,13 +282,13 @@ func (s *sim) fence(k *simKey, epoch uint64) bool {
 	for _, n := range fence {
 		n.adoptEpoch(epoch)
 	}
-	mark := int64(0)
+	lowWater := int64(0)
 	for _, n := range p.current {
-		mark = max(mark, n.lowWaterMark(k), n.promised)
+		lowWater = max(lowWater, n.lowWaterMark(k), n.promised)
 	}
 	for _, n := range quorum {
 		n.adoptEpoch(epoch)
-		n.raise(k, mark)
+		n.raise(k, lowWater)
 	}
 	return true
 }

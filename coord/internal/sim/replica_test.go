@@ -30,7 +30,7 @@ type simReplica struct {
 	index       int
 	clock       simClock
 	data        []simHeld        // by simKey.index; durable
-	marks       map[uint16]int64 // its low-water marks, by range; durable
+	lowWater    map[uint16]int64 // its low-water marks, by range; durable
 	promises    *acceptor.Promises
 	promised    int64   // all ballots that were promised before the current epoch are below it; durable
 	dropped     []int64 // highest timestamps that it dropped for any reason
@@ -238,7 +238,7 @@ func (n *simReplica) cover(k *simKey, cover acceptor.Cover) {
 // promisedAhead reports whether the node has promises that its clock has not reached.
 func (n *simReplica) promisedAhead() bool {
 	highest := n.promises.Stored()
-	for _, mark := range n.marks {
+	for _, mark := range n.lowWater {
 		highest = max(highest, mark)
 	}
 	return highest > n.clock.read(n.s.now)
@@ -299,11 +299,11 @@ func (n *simReplica) store(k *simKey, v *coord.Version, r *record, epoch uint64)
 }
 
 // lowWaterMark returns the low-water mark of a key's range.
-func (n *simReplica) lowWaterMark(k *simKey) int64 { return n.marks[coord.RangeOf(k.token)] }
+func (n *simReplica) lowWaterMark(k *simKey) int64 { return n.lowWater[coord.RangeOf(k.token)] }
 
 // raise raises the low-water mark of a key's range.
 func (n *simReplica) raise(k *simKey, timestamp int64) {
-	n.marks[coord.RangeOf(k.token)] = max(n.lowWaterMark(k), timestamp)
+	n.lowWater[coord.RangeOf(k.token)] = max(n.lowWaterMark(k), timestamp)
 }
 
 // drop removes what the node holds for a key.

@@ -90,7 +90,7 @@ func (n *simReplica) decideRound(call *simCall) {
 		for i, k := range call.multi.keys {
 			held := &n.data[k.index].version
 			keys[i] = acceptor.Key{
-				Position: k.position, Held: &held.Head, Size: len(held.Value), Mark: n.lowWaterMark(k),
+				Position: k.position, Held: &held.Head, Size: len(held.Value), LowWater: n.lowWaterMark(k),
 			}
 			if keys[i].Size > coord.ShortValueBytes {
 				keys[i].Size = coord.MaxValueBytes // A long value stands for one that no round carries.

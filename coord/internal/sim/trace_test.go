@@ -73,11 +73,11 @@ func (s *sim) name(h *coord.Head) string {
 	if !h.Exists() {
 		return "nothing"
 	}
-	mark := ""
+	suffix := ""
 	if h.Tombstone {
-		mark = "†"
+		suffix = "†"
 	}
-	return fmt.Sprintf("%s@%s/%d%s", s.when(h.Timestamp), h.Writer.ID, h.Writer.Incarnation, mark)
+	return fmt.Sprintf("%s@%s/%d%s", s.when(h.Timestamp), h.Writer.ID, h.Writer.Incarnation, suffix)
 }
 
 func (s *sim) when(timestamp int64) string {

@@ -115,7 +115,7 @@ func (b *batch) decide(now time.Time) *decision {
 
 	ready := d.markCommitting()
 	if !ready {
-		b.markDelayed() // This takes back the marks, because no commit follows.
+		b.markDelayed() // This undoes markCommitting, because no commit follows.
 		return nil
 	}
 	return d

@@ -99,9 +99,9 @@ func (tx *member) declare() error {
 
 // declareReceipt adds the key that stores the response for the request's idempotency key, if there is one.
 func (tx *member) declareReceipt() error {
-	if strings.HasPrefix(tx.IdempotencyKey, coord.RequestMark) {
+	if strings.HasPrefix(tx.IdempotencyKey, coord.RequestPrefix) {
 		return fmt.Errorf("%w: the idempotency key begins with %q, which is reserved",
-			coord.ErrInvalidRequest, coord.RequestMark)
+			coord.ErrInvalidRequest, coord.RequestPrefix)
 	}
 	if !tx.MayWrite() || tx.IdempotencyKey == "" {
 		return nil // A request that only reads is safe to repeat, so its idempotency key is ignored.

@@ -113,12 +113,12 @@ func TestPlantedBugs(t *testing.T) {
 
 	plant(entriesFollowWrites, mutant.KeepsOldTerm, mutant.RoundSkipsIndex)
 	plant(entriesExpireWithTheirValues, mutant.KeepsOldHead, mutant.KeepsOldExpiry, mutant.ListsExpiredEntry)
-	plant(lockedKeysAreInTheirNewPlaces, mutant.LockHasNoMark, mutant.AbsentKeyHasNoMark, mutant.OnlyFilters,
+	plant(lockedKeysAreInTheirNewPlaces, mutant.LockIsNotOpaque, mutant.AbsentIsNotOpaque, mutant.OnlyFilters,
 		mutant.PlacesBeyondPage)
-	plant(oneMarkIsEnough, mutant.DigestLacksMarks, mutant.SkipsMarked)
+	plant(opaqueOnOneNodeIsEnough, mutant.DigestLacksOpaque, mutant.SkipsOpaque)
 	plant(crowdedKeyIsFoundOnce, mutant.SkipsCrowded, mutant.PlacesBeforePage)
-	plant(marksAndEntriesShareAnInstant, mutant.MarksEarlier, mutant.MarksLater)
-	plant(continuedPageKeepsItsMarks, mutant.ContinuationLosesMarks)
+	plant(opaqueKeysShareTheInstant, mutant.OpaqueEarlier, mutant.OpaqueLater)
+	plant(continuedPageKeepsOpaque, mutant.ContinuationLosesOpaque)
 	plant(valueBelongsToItsEntry, mutant.LaterValue)
 	plant(queryNeedsThreeOfFive, mutant.ScanNeedsTooFew, mutant.SkipsMinority)
 	plant(staleEntriesEndNoQuery, mutant.StretchOfLongestPage, mutant.KeepsPlace, mutant.ShortPageEnds)
@@ -142,7 +142,7 @@ func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 	}{
 		{mutant.ScanTrustsOldReplicas, withPartitions, cluster.Inserts(3), "missed the key"},
 		{mutant.ExpiryIsNoChange, mostlyTogether, cluster.Seats(), "both paid for"},
-		{mutant.LockHasNoMark, withPartitions, cluster.Queries(), "must appear exactly once"},
+		{mutant.LockIsNotOpaque, withPartitions, cluster.Queries(), "must appear exactly once"},
 	} {
 		test := mutant.Test{Symptom: tc.symptom, Run: func(t *testing.T, seed uint64) error {
 			run := newRandomRun(seed)

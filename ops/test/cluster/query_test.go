@@ -162,7 +162,7 @@ func TestQuery_LockedKeysAreInTheirNewPlaces(t *testing.T) { lockedKeysAreInThei
 
 // One node misses a transaction, and one or both of the others keep its lock. Each node plays each role, because a page
 // asks one for entries, one for a digest, and may spare the third.
-var oneMarkIsEnough = indexed(cluster.Config{AlwaysLock: true}, "rank", func(c *cluster.Cluster) {
+var opaqueOnOneNodeIsEnough = indexed(cluster.Config{AlwaysLock: true}, "rank", func(c *cluster.Cluster) {
 	for i := range 6 {
 		quorum := []string{c.Nodes()[i%3].ID, c.Nodes()[(i+1)%3].ID}
 		askOnly(c, quorum...)
@@ -171,7 +171,7 @@ var oneMarkIsEnough = indexed(cluster.Config{AlwaysLock: true}, "rank", func(c *
 	}
 })
 
-func TestQuery_OneMarkIsEnough(t *testing.T) { oneMarkIsEnough.run(t) }
+func TestQuery_OpaqueOnOneNodeIsEnough(t *testing.T) { opaqueOnOneNodeIsEnough.run(t) }
 
 var crowdedKeyIsFoundOnce = indexed(cluster.Config{}, "tags[]", func(c *cluster.Cluster) {
 	keys := c.Fill("k", 6, withTags(1))
@@ -181,8 +181,8 @@ var crowdedKeyIsFoundOnce = indexed(cluster.Config{}, "tags[]", func(c *cluster.
 
 func TestQuery_CrowdedKeyIsFoundOnce(t *testing.T) { crowdedKeyIsFoundOnce.run(t) }
 
-// The key has an entry at one moment, and a mark at the next.
-var marksAndEntriesShareAnInstant = indexed(oneReplica, "tags[]", func(c *cluster.Cluster) {
+// The key has an entry at one moment, and is opaque at the next.
+var opaqueKeysShareTheInstant = indexed(oneReplica, "tags[]", func(c *cluster.Cluster) {
 	c.Put("k", withTags(1))
 	c.Client(time.Millisecond, func() { putOn(c, "k", withTags(1+c.Rand.IntN(2)*term.MaxElements), "n1") })
 	for range 30 {
@@ -190,7 +190,7 @@ var marksAndEntriesShareAnInstant = indexed(oneReplica, "tags[]", func(c *cluste
 	}
 })
 
-func TestQuery_MarksAndEntriesShareAnInstant(t *testing.T) { marksAndEntriesShareAnInstant.run(t) }
+func TestQuery_OpaqueKeysAndEntriesShareAnInstant(t *testing.T) { opaqueKeysShareTheInstant.run(t) }
 
 // afterFirstPage lets something happen when a node has made its first page. The node's pages have no values.
 func afterFirstPage(n *cluster.Node, event func()) {
@@ -208,7 +208,7 @@ func afterFirstPage(n *cluster.Node, event func()) {
 }
 
 // One node has more than its share of the page, and so is asked again.
-var continuedPageKeepsItsMarks = indexed(cluster.Config{ReplicationFactor: 1}, "tags[]", func(c *cluster.Cluster) {
+var continuedPageKeepsOpaque = indexed(cluster.Config{ReplicationFactor: 1}, "tags[]", func(c *cluster.Cluster) {
 	n := replicasOf(c, job(0))[0]
 	var keys []string
 	for i := 0; len(keys) < 14; i++ {
@@ -221,7 +221,7 @@ var continuedPageKeepsItsMarks = indexed(cluster.Config{ReplicationFactor: 1}, "
 	expectFound(c, byTag(15), keys...)
 })
 
-func TestQuery_ContinuedPageKeepsItsMarks(t *testing.T) { continuedPageKeepsItsMarks.run(t) }
+func TestQuery_ContinuedPageKeepsItsOpaqueKeys(t *testing.T) { continuedPageKeepsOpaque.run(t) }
 
 var valueBelongsToItsEntry = indexed(oneReplica, "rank", func(c *cluster.Cluster) {
 	c.Put("k", ranked(1))
@@ -365,9 +365,9 @@ func TestQuery_OutdatedEntriesCauseNoReads(t *testing.T) {
 	}).run(t)
 }
 
-func TestQuery_EndsMoreAbandonedLocksThanAPageCanMark(t *testing.T) {
+func TestQuery_EndsMoreAbandonedLocksThanAPageCanName(t *testing.T) {
 	indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
-		const keys = coord.MaxMarks + 50
+		const keys = coord.MaxOpaqueKeys + 50
 		locked := foreignVersion(time.Now(), 0, ranked(1))
 		locked.History = locked.Repeated()
 		locked.Lock = &coord.Lock{ID: coord.TransactionID{1}, Record: "elsewhere/0", Since: coord.NewSince(time.Now())}

@@ -140,7 +140,7 @@ func (l metadataLink) TenantRecords(ctx context.Context, from string, limit int)
 	})
 }
 
-func (l metadataLink) ChangedRecords(ctx context.Context, since coord.ChangeMark) (coord.RecordChanges, error) {
+func (l metadataLink) ChangedRecords(ctx context.Context, since coord.ChangePosition) (coord.RecordChanges, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.RecordChanges, error) {
 		return l.store.ChangedRecords(ctx, since)
 	})

@@ -52,7 +52,7 @@ func (s tenantMeterStore) TenantRecords(ctx context.Context, from string, limit 
 	return records, err
 }
 
-func (s tenantMeterStore) ChangedRecords(ctx context.Context, since coord.ChangeMark) (coord.RecordChanges, error) {
+func (s tenantMeterStore) ChangedRecords(ctx context.Context, since coord.ChangePosition) (coord.RecordChanges, error) {
 	changes, err := s.Metadata.ChangedRecords(ctx, since)
 	s.count(changes.Records)
 	return changes, err

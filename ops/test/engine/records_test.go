@@ -269,7 +269,9 @@ func (w *world) receipts() (n int) {
 
 // onRequest is like on, for the idempotency record of any request.
 func onRequest(kinds ...coord.CallKind) match {
-	return func(c *coord.Call) bool { return strings.Contains(c.Key, coord.RequestMark) && on(c.Key, kinds...)(c) }
+	return func(c *coord.Call) bool {
+		return strings.Contains(c.Key, coord.RequestPrefix) && on(c.Key, kinds...)(c)
+	}
 }
 
 func writeOnce(key string) coord.WriteRequest {

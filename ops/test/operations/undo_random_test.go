@@ -255,12 +255,12 @@ func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
 			s.Errorf("%v has the conflict %q, but the model has %+v", name, reason, k)
 		}
 	}
-	s.compareMarks(decisions)
+	s.compareCaveats(decisions)
 	return actions
 }
 
-// compareMarks checks that each key names exactly the conflicts among its partners.
-func (s *deploySite) compareMarks(decisions map[[2]string]undo.Decision) {
+// compareCaveats checks that each key names exactly the conflicts among its partners.
+func (s *deploySite) compareCaveats(decisions map[[2]string]undo.Decision) {
 	for name, d := range decisions {
 		var got, want []string
 		for _, conflict := range d.TransactionConflicts {
@@ -273,7 +273,7 @@ func (s *deploySite) compareMarks(decisions map[[2]string]undo.Decision) {
 		}
 		slices.Sort(want)
 		if !slices.Equal(got, slices.Compact(want)) || d.TransactionUnknown {
-			s.Errorf("%v has the marks %+v, want the conflicts %v", name, d.Marks, want)
+			s.Errorf("%v has the caveats %+v, want the conflicts %v", name, d.Caveats, want)
 		}
 	}
 }

@@ -69,10 +69,10 @@ func (s *ticketSite) undo(reporter progress.Reporter) (map[string]*undo.Decision
 	return decisions, report.Tenants[0]
 }
 
-func (s *ticketSite) expectMarks(d *undo.Decision, want string) {
-	marks, err := json.Marshal(d.Marks)
+func (s *ticketSite) expectCaveats(d *undo.Decision, want string) {
+	caveats, err := json.Marshal(d.Caveats)
 	s.Must(err)
-	s.expect("the marks of "+d.Key, fmt.Sprintf("%s %s", d.Action, marks), want)
+	s.expect("the caveats of "+d.Key, fmt.Sprintf("%s %s", d.Action, caveats), want)
 }
 
 const besideTicket = `restore {"transaction_conflicts":[{"key":"ticket/1"}]}`
@@ -82,9 +82,9 @@ func TestBackup_UndoMarksTheKeysOfATransactionWithAConflict(t *testing.T) {
 		s.commit("checkout", "urgent", "ticket/1")
 		for _, s.options.Plan = range []bool{true, false} {
 			decisions, result := s.undo(progress.Silent{})
-			s.expectMarks(decisions["index/1"], besideTicket)
-			s.expectMarks(decisions["index/2"], "restore {}")
-			s.expectMarks(decisions["ticket/1"], "conflict {}")
+			s.expectCaveats(decisions["index/1"], besideTicket)
+			s.expectCaveats(decisions["index/2"], "restore {}")
+			s.expectCaveats(decisions["ticket/1"], "conflict {}")
 			s.expect("torn keys", result.Torn.Count, "1")
 		}
 	})
@@ -106,8 +106,8 @@ func (r beforeWriting) Show(status fmt.Stringer) func() {
 func TestBackup_UndoMarksAConflictThatArisesAfterTheCheck(t *testing.T) {
 	withTickets(t, func(s *ticketSite) {
 		decisions, result := s.undo(beforeWriting{call: func() { s.commit("checkout", "urgent", "ticket/1") }})
-		s.expectMarks(decisions["index/1"], besideTicket)
-		s.expectMarks(decisions["index/2"], "restore {}")
+		s.expectCaveats(decisions["index/1"], besideTicket)
+		s.expectCaveats(decisions["index/2"], "restore {}")
 		s.expect("torn keys", result.Torn.Count, "1")
 	})
 }
@@ -128,7 +128,7 @@ func TestBackup_UndoSaysIfItCannotTellTheTransactions(t *testing.T) {
 
 		for _, s.options.Subject = range []string{badSubject, ""} {
 			decisions, result := s.undo(progress.Silent{})
-			s.expectMarks(decisions["index/1"], `restore {"transaction_unknown":true}`)
+			s.expectCaveats(decisions["index/1"], `restore {"transaction_unknown":true}`)
 			s.expect("keys that may be torn", result.MaybeTorn, "3")
 			s.expect("last good", string(decisions["ticket/1"].LastGood), `{"key":"ticket/1","value":"open"}`)
 		}

@@ -50,7 +50,7 @@ func Tenant(id string) error {
 
 // Key validates a key. The encoded keys of Redis databases other than 0 (see package keyname) pass only if raw is set.
 func Key(key string, raw bool) error {
-	if strings.IndexByte(key, keyname.MarkByte) < 0 {
+	if strings.IndexByte(key, keyname.ReservedByte) < 0 {
 		return Text("key", key, 1, coord.MaxKeyBytes)
 	}
 	if coord.IsInternalKey(key) {

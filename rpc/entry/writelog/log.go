@@ -5,8 +5,8 @@
 //
 // A reader can find every loss, also one that happens behind the output. Each line has the id of the Log, called its
 // run, and the next sequence number, which a dropped line uses up too. Numbers cannot show that the last lines are
-// missing. So from its first line on, a Log that has nothing to write adds a mark with the last number, and a closed
-// Log ends with a mark that says so.
+// missing. So from its first line on, a Log that has nothing to write adds a heartbeat with the last number, and a
+// closed Log ends with a heartbeat that says so.
 package writelog
 
 import (
@@ -55,9 +55,9 @@ type Log struct {
 	// flushing covers the lines that a flush has taken, and has neither written, reported nor given back to drops.
 	flushing gap
 
-	seq     uint64    // seq is the number of the last line. The first line has 1.
-	latest  time.Time // latest is the latest time of any line.
-	markDue bool
+	seq          uint64    // seq is the number of the last line. The first line has 1.
+	latest       time.Time // latest is the latest time of any line.
+	heartbeatDue bool
 }
 
 // New starts a Log. The output gets whole lines from one goroutine, and must not keep them. The function now is
@@ -163,12 +163,12 @@ func (l *Log) run() {
 func (l *Log) await(pause time.Duration) bool {
 	var silence <-chan time.Time
 	if l.hasBegun() {
-		silence = time.After(MarkInterval)
+		silence = time.After(HeartbeatInterval)
 	}
 	select {
 	case <-l.wake:
 	case <-silence:
-		l.Mark()
+		l.Heartbeat()
 	case <-l.closing:
 		return false
 	}
@@ -189,7 +189,7 @@ func (l *Log) hasBegun() bool {
 // flush empties the queue, for the last time if end is set. The lines that the output does not take count as dropped.
 func (l *Log) flush(end bool) error {
 	l.mu.Lock()
-	mark := l.takeMark(end)
+	heartbeat := l.takeHeartbeat(end)
 	l.flushing = l.waiting()
 	l.queue, l.spare = l.spare[:0], l.queue
 	l.queued = 0
@@ -200,8 +200,8 @@ func (l *Log) flush(end bool) error {
 
 	unwritten, err := l.write(unreported, l.spare)
 	if err == nil {
-		if mark != nil {
-			_ = l.output(mark) // A reader who misses a mark assumes a gap, so this loss needs no report.
+		if heartbeat != nil {
+			_ = l.output(heartbeat) // A reader who misses a heartbeat assumes a gap, so this loss needs no report.
 		}
 		return nil
 	}

@@ -22,7 +22,7 @@ type record struct {
 	LastSeq                       int `json:"last_seq"`
 }
 
-// collect returns a Log whose output first calls before. The records, which omit marks, are complete after Close.
+// collect returns a Log whose output first calls before. The records, which omit heartbeats, are complete after Close.
 func collect(t *testing.T, before func() error) (*Log, *[]record) {
 	records := new([]record)
 	return New(func(lines []byte) error {

@@ -3072,7 +3072,7 @@ type ScanResponse struct {
 	Digest         uint64                 `protobuf:"fixed64,32,opt,name=digest,proto3" json:"digest,omitempty"`                       // a coord.Digest of the items, which are then left out
 	NewestGap      *Moment                `protobuf:"bytes,33,opt,name=newest_gap,json=newestGap,proto3" json:"newest_gap,omitempty"`  // when the newest of the skipped gaps grew; absent if none was skipped
 	ReadBytes      int64                  `protobuf:"varint,31,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"` // the size of the records that a scan by token has visited
-	Marks          []*MarkedKey           `protobuf:"bytes,34,rep,name=marks,proto3" json:"marks,omitempty"`                           // as in coord.ScanPage
+	Marks          []*MarkedKey           `protobuf:"bytes,34,rep,name=marks,proto3" json:"marks,omitempty"`                           // coord.ScanPage.Opaque
 	MoreMarks      bool                   `protobuf:"varint,35,opt,name=more_marks,json=moreMarks,proto3" json:"more_marks,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -3199,6 +3199,7 @@ func (x *ScanResponse) GetMoreMarks() bool {
 	return false
 }
 
+// MarkedKey is a coord.OpaqueKey.
 type MarkedKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`

@@ -142,7 +142,7 @@ func RunPlans(t *testing.T, d Database, rows int, metadata coord.Metadata, hints
 		Call{"Checkpoint", middle}, Call{"SaveCheckpoint", middle, []byte("x")},
 		Call{"SaveCheckpoint", middle, []byte(nil)},
 		Call{"Tenant", middle}, Call{"Tenants", middle, page}, Call{"TenantRecords", middle, page},
-		Call{"ChangedRecords", coord.ChangeMark{}},
+		Call{"ChangedRecords", coord.ChangePosition{}},
 		Call{"SetTenantLimits", middle, coord.LimitsChange{}},
 		Call{"SetTenant"}, // These tables are from before migration 2, and lack its columns.
 		Call{"CreateTenant", coord.TenantSpec{ID: "new", ReplicationFactor: 3}, 0}, Call{"DeleteTenant", "new"},

@@ -40,8 +40,8 @@ func (s Segment) key() []byte {
 	return binary.BigEndian.AppendUint16([]byte(layout.DirtyPrefix), uint16(s))
 }
 
-// mark says since when a segment is dirty. Both times are in Unix nanoseconds.
-type mark struct {
+// dirtySince says since when a segment is dirty. Both times are in Unix nanoseconds.
+type dirtySince struct {
 	wall    int64 // wall is the node's clock, and decides when the segment is due.
 	settled int64 // settled is the last coord.EraseRequest.Settled before, or 0.
 }
@@ -49,7 +49,7 @@ type mark struct {
 // segmentState is what a Ledger knows about one segment.
 type segmentState struct {
 	dirty bool
-	mark
+	dirtySince
 	// first and last are the numbers of the cuts that precede the oldest and the newest death.
 	first, last uint64
 }
@@ -57,7 +57,7 @@ type segmentState struct {
 // Cut is a point between two commits. A pass erases the values that have died before its cut.
 type Cut struct {
 	number uint64 // number counts the cuts since the node's start, from 1.
-	mark
+	dirtySince
 }
 
 // Ledger records the dirty segments. It is safe for concurrent use, but only the node's one writing goroutine may
@@ -89,7 +89,7 @@ func Load(db pebble.Reader, b *layout.Batch, wall func() time.Time, unused bool)
 		l.settled = max(wall().Add(-newNodeMargin).UnixNano(), 0)
 	} else {
 		for s := range l.segments {
-			l.segments[s] = segmentState{dirty: true, mark: mark{wall: wall().UnixNano()}}
+			l.segments[s] = segmentState{dirty: true, dirtySince: dirtySince{wall: wall().UnixNano()}}
 		}
 	}
 	l.Save(b)
@@ -176,7 +176,7 @@ func (l *Ledger) Note(b *layout.Batch, s Segment) {
 	defer l.mu.Unlock()
 	state := &l.segments[s]
 	if !state.dirty {
-		*state = segmentState{dirty: true, mark: l.now(), first: l.cuts}
+		*state = segmentState{dirty: true, dirtySince: l.now(), first: l.cuts}
 		l.saveSegment(b, s)
 	}
 	state.last = l.cuts
@@ -190,14 +190,14 @@ func (l *Ledger) NoteSpan(b *layout.Batch, span ring.Span) {
 	l.Note(b, Indexes)
 }
 
-func (l *Ledger) now() mark { return mark{wall: l.wall().UnixNano(), settled: l.settled} }
+func (l *Ledger) now() dirtySince { return dirtySince{wall: l.wall().UnixNano(), settled: l.settled} }
 
 // Cut returns the point after all deaths so far.
 func (l *Ledger) Cut() Cut {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cuts++
-	return Cut{number: l.cuts, mark: l.now()}
+	return Cut{number: l.cuts, dirtySince: l.now()}
 }
 
 // Dirty returns the segments that may hold something that has died before a cut, in order.
@@ -219,7 +219,7 @@ func (l *Ledger) Erased(b *layout.Batch, cut Cut, segments []Segment) {
 	for _, s := range segments {
 		state := &l.segments[s]
 		state.dirty = state.last >= cut.number // The new files may hold values that have died since the cut.
-		state.mark = cut.mark
+		state.dirtySince = cut.dirtySince
 		state.first = cut.number
 		l.saveSegment(b, s)
 	}

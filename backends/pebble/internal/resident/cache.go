@@ -90,7 +90,7 @@ func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
 	if _, found := s.find(key, hash); found != nil {
-		found.mark(flagUsed)
+		found.setFlag(flagUsed)
 		read(Record{found.head(), found.value()})
 	} else if !s.lacks.includes(s.rank(key)) {
 		read(Record{})

@@ -30,7 +30,7 @@ func (c cell) key() []byte        { return c[cellHeader:][:c.field(1)] }
 func (c cell) head() []byte       { return c[cellHeader+c.field(1):][:c.field(2)] }
 func (c cell) value() []byte      { return c[cellHeader+c.field(1)+c.field(2):][:c.field(3)] }
 func (c cell) has(flag byte) bool { return c[0]&flag != 0 }
-func (c cell) mark(flag byte)     { c[0] |= flag }
+func (c cell) setFlag(flag byte)  { c[0] |= flag }
 
 // sizes returns the bytes that the record needs without the value, and the bytes that the value adds.
 func (c cell) sizes() (head, value int) {

@@ -116,7 +116,7 @@ func (c *Cache) DropAbsent() {
 		s.load = 0
 		for held := range s.needed() {
 			if len(held.head()) == 0 {
-				held.mark(flagReplaced)
+				held.setFlag(flagReplaced)
 			}
 		}
 	})

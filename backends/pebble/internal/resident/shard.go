@@ -96,7 +96,7 @@ func (s *shard) put(key []byte, hash uint32, r Record) {
 		return
 	}
 	if old != nil {
-		old.mark(flagReplaced)
+		old.setFlag(flagReplaced)
 	}
 	if size > largest {
 		s.loseKey(key)

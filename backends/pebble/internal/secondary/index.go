@@ -3,13 +3,14 @@
 // All rows of an index begin with the namespace and the index's id, so one range deletion drops them:
 //
 //	entry   'e' | keyspace | NUL | concrete prefix | NUL | term | NUL | key             ->  token | head
-//	mark    'e' | keyspace | NUL | concrete prefix | NUL | NUL | timestamp | NUL | key  ->  token | locked
+//	opaque  'e' | keyspace | NUL | concrete prefix | NUL | NUL | timestamp | NUL | key  ->  token | locked
 //	terms   't' | keyspace | NUL | key                                                  ->  the terms of a long value
 //	size    's' | keyspace                                                              ->  the bytes of the entries
 //	state   'c'                                                                         ->  the counts and the cursor
 //
 // The invariant: every record before the cursor of the build has exactly the rows of its version, and no other record
-// has any. The rows change in the record's commit. So a node shows every term that it holds, by an entry or a mark.
+// has any. The rows change in the record's commit. So a node shows every term that it holds, by an entry, or by a row
+// that calls the key opaque.
 //
 // The command "make test PART=node" tests this package.
 package secondary

@@ -19,7 +19,7 @@ import (
 // maxNewGaps limits the gaps that one reader adds, because commits wait meanwhile.
 const maxNewGaps = 2 * coord.MaxAlternatives
 
-// Reader serves one request. It sees the marks and the entries of one instant, so that no key can slip between them.
+// Reader serves one request. It sees the opaque keys and the entries of one instant, so that no key slips through.
 type Reader struct {
 	set    *Set
 	req    *coord.IndexRequest
@@ -61,18 +61,18 @@ func (r *Reader) Close(now time.Duration) {
 	}
 }
 
-// Marks returns the first coord.MaxMarks marks of the request's prefix, and reports whether there are more.
-func (r *Reader) Marks() (marks []coord.MarkedKey, more bool, err error) {
-	w := r.newWalk(r.iterators[0], "", term.WithPrefix(markTerm), false)
+// OpaqueKeys returns up to coord.MaxOpaqueKeys opaque keys of the request's prefix, and reports whether there are more.
+func (r *Reader) OpaqueKeys() (keys []coord.OpaqueKey, more bool, err error) {
+	w := r.newWalk(r.iterators[0], "", term.WithPrefix(opaqueTerm), false)
 	for w.next(); w.valid; w.next() {
-		if len(marks) == coord.MaxMarks {
-			return marks, true, nil
+		if len(keys) == coord.MaxOpaqueKeys {
+			return keys, true, nil
 		}
 		at, locked := w.row()
 		at.Key = coord.KeyOfEntry(at.Key)
-		marks = append(marks, coord.MarkedKey{Position: at, Locked: locked[0] != 0})
+		keys = append(keys, coord.OpaqueKey{Position: at, Locked: locked[0] != 0})
 	}
-	return marks, false, w.err
+	return keys, false, w.err
 }
 
 // Entries passes the request's entries to visit, in order, until visit returns false or fails.
@@ -129,7 +129,7 @@ func (r *Reader) beginWalks() (walks []*walk, err error) {
 			r.iterators = append(r.iterators, clone)
 		}
 		if fixed == "" {
-			names.Low = max(names.Low, term.All().Low) // The marks lie below.
+			names.Low = max(names.Low, term.All().Low) // The rows of opaque keys lie below.
 		}
 		w := r.newWalk(r.iterators[i], fixed, names, reverse)
 		w.next()

@@ -20,8 +20,8 @@ const (
 	termsRow = 't'
 )
 
-// markTerm begins the term of a mark. It is below all other terms.
-const markTerm = "\x00"
+// opaqueTerm begins the term in an opaque key's row. It is below all other terms.
+const opaqueTerm = "\x00"
 
 const tokenBytes = 8
 
@@ -34,7 +34,7 @@ func appendName(dst []byte, keyspace, name string) []byte {
 	return append(append(append(dst, keyspace...), 0), name...)
 }
 
-// appendPrefix appends what all entries and marks of a concrete prefix begin with.
+// appendPrefix appends what all entries and opaque rows of a concrete prefix begin with.
 func (x *Index) appendPrefix(dst []byte, keyspace, prefix string) []byte {
 	return append(appendName(x.appendRow(dst, entryRow), keyspace, prefix), 0)
 }
@@ -48,12 +48,12 @@ type Version struct {
 	Long bool
 }
 
-func (v *Version) marked() bool { return v.Locked || v.Crowded }
+func (v *Version) opaque() bool { return v.Locked || v.Crowded }
 
-// mark returns the term of the version's mark. Marks are in the order of time, so that those of former locks leave
-// one gap behind, and are not strewn between the present ones.
-func (v *Version) mark() string {
-	return string(binary.BigEndian.AppendUint64([]byte(markTerm), uint64(v.Timestamp)))
+// opaqueRowTerm returns the term in the row of an opaque version. These rows are in the order of time, so that those of
+// former locks leave one gap behind, and are not strewn between the present ones.
+func (v *Version) opaqueRowTerm() string {
+	return string(binary.BigEndian.AppendUint64([]byte(opaqueTerm), uint64(v.Timestamp)))
 }
 
 // shares reports whether v has the same entry as another version has for one of its elements.
@@ -83,8 +83,8 @@ func (s *Set) Replace(b *layout.Batch, x *Index, key *coord.Position, before, af
 			died = true
 		}
 	}
-	if before.marked() {
-		b.Remove(rowOf(before.mark()))
+	if before.opaque() {
+		b.Remove(rowOf(before.opaqueRowTerm()))
 	}
 
 	// An entry is written even if its term stays, because its head is the node's vote on the version.
@@ -95,8 +95,8 @@ func (s *Set) Replace(b *layout.Batch, x *Index, key *coord.Position, before, af
 			s.added.add(key.Keyspace, s.row)
 		}
 	}
-	if after.marked() {
-		b.Put(rowOf(after.mark()), append(s.value[:tokenBytes], flag(after.Locked)))
+	if after.opaque() {
+		b.Put(rowOf(after.opaqueRowTerm()), append(s.value[:tokenBytes], flag(after.Locked)))
 		s.added.add(key.Keyspace, s.row)
 	}
 

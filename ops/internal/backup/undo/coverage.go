@@ -15,7 +15,8 @@ import (
 // maxSpans limits the memory of a coverage. Only logs that were filtered or shuffled come near it.
 const maxSpans = 50_000
 
-// span is a range of sequence numbers whose lines were read. A mark is an empty span, which begins after its number.
+// span is a range of sequence numbers whose lines were read.
+// A heartbeat is an empty span, which begins after its number.
 type span struct {
 	start, end uint64    // The span has the numbers from start up to, but without, end.
 	before     time.Time // No line with a lower number is later than before.
@@ -76,7 +77,7 @@ func (c *coverage) overlaps(earliest, latest time.Time) bool {
 	return !latest.Before(c.from) && earliest.Before(c.to)
 }
 
-// add records a line, a mark or a report from a file. It reports whether the same line was added before.
+// add records a line, a heartbeat or a report from a file. It reports whether the same line was added before.
 func (c *coverage) add(file string, l *logLine) (repeated bool) {
 	switch {
 	case l.isReport():
@@ -100,7 +101,7 @@ func (c *coverage) add(file string, l *logLine) (repeated bool) {
 	}
 	r.ended = r.ended || l.End
 	s := span{l.Seq, l.Seq + 1, l.Time, l.Time}
-	if l.isMark() {
+	if l.isHeartbeat() {
 		s = span{l.LastSeq + 1, l.LastSeq + 1, l.LastTime, l.Time}
 	}
 
@@ -145,8 +146,8 @@ func (c *coverage) gapsOf(r *run) (gaps []string) {
 		previous = s
 	}
 
-	// A process that has died was alive for at most the time until its next mark.
-	if !r.ended && c.overlaps(previous.after, previous.after.Add(writelog.MarkInterval)) {
+	// A process that has died was alive for at most the time until its next heartbeat.
+	if !r.ended && c.overlaps(previous.after, previous.after.Add(writelog.HeartbeatInterval)) {
 		gaps = append(gaps, fmt.Sprintf("the log breaks off at %s, because it was copied before the second backup, "+
 			"or the coordinator crashed", archive.FormatMoment(previous.after)))
 	}
@@ -159,7 +160,7 @@ func (c *coverage) stale() (runs []string) {
 	for _, id := range slices.Sorted(maps.Keys(c.runs)) {
 		r := c.runs[id]
 		last := r.spans[len(r.spans)-1].after
-		if !r.ended && last.Add(writelog.MarkInterval).Before(c.from) {
+		if !r.ended && last.Add(writelog.HeartbeatInterval).Before(c.from) {
 			runs = append(runs, fmt.Sprintf("%s, run %s, at %s", r.file, human.Text(id), archive.FormatMoment(last)))
 		}
 	}

@@ -10,5 +10,5 @@
 // coverage for how the log is known to be complete.
 //
 // Keys are undone one by one, so a conflict tears apart the transactions that wrote its key. Their other keys are still
-// undone, because one busy counter would otherwise block everything. They get Marks instead.
+// undone, because one busy counter would otherwise block everything. They get Caveats instead.
 package undo

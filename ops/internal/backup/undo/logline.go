@@ -53,7 +53,7 @@ func isCompressed(start []byte) bool {
 	return bytes.HasPrefix(start, []byte("\x1f\x8b")) || bytes.HasPrefix(start, []byte("\x28\xb5\x2f\xfd"))
 }
 
-// logLine is a line of the log of writes: that of a request, a mark, or a report of dropped lines.
+// logLine is a line of the log of writes: that of a request, a heartbeat, or a report of dropped lines.
 type logLine struct {
 	Time    time.Time `json:"time"`
 	Message string    `json:"@message"` // Message is set in the ordinary log.
@@ -78,8 +78,8 @@ type logLine struct {
 	Since   time.Time `json:"since"` // Lines were dropped from Since until Time.
 }
 
-func (l *logLine) isRequest() bool { return l.Tenant != "" && l.Outcome != "" }
-func (l *logLine) isMark() bool    { return l.Run != "" && l.LastSeq > 0 }
+func (l *logLine) isRequest() bool   { return l.Tenant != "" && l.Outcome != "" }
+func (l *logLine) isHeartbeat() bool { return l.Run != "" && l.LastSeq > 0 }
 
 // isReport is false for the entries of administrators' requests, whose field "dropped" counts repeats.
 func (l *logLine) isReport() bool { return l.Dropped > 0 && l.Outcome == "" }
@@ -124,7 +124,7 @@ func parseLogLine(text []byte) *logLine {
 	if max(l.Seq, l.LastSeq) > math.MaxInt64 {
 		return nil
 	}
-	if numbered := l.Run != "" && l.Seq > 0; numbered || l.isRequest() || l.isMark() || l.isReport() {
+	if numbered := l.Run != "" && l.Seq > 0; numbered || l.isRequest() || l.isHeartbeat() || l.isReport() {
 		return l
 	}
 	return nil

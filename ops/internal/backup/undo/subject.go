@@ -25,8 +25,8 @@ const (
 	writeBytes      = 100
 )
 
-// markWait is how long after a moment every healthy coordinator has written a line or a mark.
-const markWait = writelog.MarkInterval * 3 / 2
+// heartbeatWait is how long after a moment every healthy coordinator has written a line or a heartbeat.
+const heartbeatWait = writelog.HeartbeatInterval * 3 / 2
 
 // loggedWrite is a line that may have changed a key.
 type loggedWrite struct {
@@ -84,7 +84,7 @@ func (u *job) readLogs(ctx context.Context) (err error) {
 
 	// Right after the second backup, the log of an idle coordinator would seem to break off before it.
 	select {
-	case <-time.After(min(u.report.To.Add(markWait).Sub(u.now), markWait)):
+	case <-time.After(min(u.report.To.Add(heartbeatWait).Sub(u.now), heartbeatWait)):
 	case <-ctx.Done():
 		return ctx.Err()
 	}

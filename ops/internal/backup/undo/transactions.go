@@ -29,9 +29,9 @@ func transactionOf(l *logLine) transactionID {
 	return noTransaction
 }
 
-// Marks says whether a key without a conflict was written in one transaction with a key that conflicts. The undo takes
+// Caveats say whether a key without a conflict was written in one transaction with a key that conflicts. The undo takes
 // back only a part of such a transaction.
-type Marks struct {
+type Caveats struct {
 	// TransactionConflicts names the first of those conflicts, and MoreConflicts is set if it omits some.
 	TransactionConflicts []KeyName `json:"transaction_conflicts,omitempty"`
 	MoreConflicts        bool      `json:"more_transaction_conflicts,omitempty"`
@@ -39,7 +39,7 @@ type Marks struct {
 	TransactionUnknown bool `json:"transaction_unknown,omitempty"`
 }
 
-// keptConflicts is one more than Marks name, which shows that there are more.
+// keptConflicts is one more than Caveats name, which shows that there are more.
 const keptConflicts = listedConflicts + 1
 
 // conflictSet has a tenant's conflicts by transaction. It grows with the subject's writes to those keys, which have
@@ -79,8 +79,8 @@ func (s *conflictSet) beside(d *difference) (keys []string) {
 	return keys
 }
 
-// marks returns the marks of a decided key.
-func (s *conflictSet) marks(d *difference) (m Marks) {
+// caveats returns the caveats of a decided key.
+func (s *conflictSet) caveats(d *difference) (m Caveats) {
 	keys := s.beside(d)
 	for _, key := range keys[:min(len(keys), listedConflicts)] {
 		m.TransactionConflicts = append(m.TransactionConflicts, nameOf(key))

@@ -136,7 +136,7 @@ type Decision struct {
 
 	// LaterWriter names who wrote after the subject, if the key exists and has the earlier content all the same.
 	LaterWriter string `json:"later_writer,omitempty"`
-	Marks
+	Caveats
 
 	// Only a conflict that Options.Each gets has these fields. Current and LastGood are each a line of a dump, or
 	// {"absent":true}, or empty if the content is unknown.
@@ -182,8 +182,8 @@ type Result struct {
 	Conflicts []Decision // Conflicts has the first keys that conflict.
 
 	Rewritten Listing // Rewritten has the keys with a Decision.LaterWriter.
-	Torn      Listing // Torn has the keys with Marks.TransactionConflicts.
-	MaybeTorn int64   // MaybeTorn counts the keys with Marks.TransactionUnknown.
+	Torn      Listing // Torn has the keys with Caveats.TransactionConflicts.
+	MaybeTorn int64   // MaybeTorn counts the keys with Caveats.TransactionUnknown.
 }
 
 // Listing counts the keys of one kind, and has the first of them.
@@ -295,7 +295,7 @@ func (u *job) undo(ctx context.Context, t *tenant) error {
 
 // check asks what would happen to each key, and reports whether to write.
 func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed bool, err error) {
-	// The decisions are held back, because their marks depend on the conflicts of later keys.
+	// The decisions are held back, because their caveats depend on the conflicts of later keys.
 	decided, err := newScratch[[]difference]()
 	if err != nil {
 		return nil, false, err
@@ -311,12 +311,12 @@ func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed boo
 		return conflicts, true, nil
 	}
 	return conflicts, false, decided.each(0, decided.size, func(batch []difference) error {
-		t.recordMarks(batch, conflicts)
+		t.recordCaveats(batch, conflicts)
 		return u.publish(ctx, t, batch, conflicts)
 	})
 }
 
-// apply writes the keys. It publishes each batch at once, so that an interrupted undo has told what it did. The marks
+// apply writes the keys. It publishes each batch at once, so that an interrupted undo has told what it did. The caveats
 // therefore follow the conflicts that the check has found, and are corrected at the end.
 func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet) error {
 	decided, err := newScratch[[]difference]()
@@ -335,7 +335,7 @@ func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet) error
 	}
 
 	return decided.each(0, decided.size, func(batch []difference) error {
-		t.recordMarks(batch, conflicts)
+		t.recordCaveats(batch, conflicts)
 		corrected := slices.DeleteFunc(batch, func(d difference) bool {
 			return slices.Equal(expected.beside(&d), conflicts.beside(&d))
 		})
@@ -426,7 +426,7 @@ func (d *difference) decide(outcome pb.UndoChangesResponse_Outcome) error {
 	return nil
 }
 
-// decision describes a decided key, without marks and contents.
+// decision describes a decided key, without caveats and contents.
 func (r *Result) decision(d *difference) *Decision {
 	key := &Decision{Tenant: r.Tenant, KeyName: nameOf(d.Change.Key), Action: d.Action, Planned: !r.Applied}
 	switch d.Action {
@@ -457,11 +457,11 @@ func (r *Result) record(d *difference) {
 	}
 }
 
-// recordMarks adds the marks of decided keys to the result, once all conflicts are known.
-func (r *Result) recordMarks(batch []difference, conflicts *conflictSet) {
+// recordCaveats adds the caveats of decided keys to the result, once all conflicts are known.
+func (r *Result) recordCaveats(batch []difference, conflicts *conflictSet) {
 	for i := range batch {
 		key := r.decision(&batch[i])
-		key.Marks = conflicts.marks(&batch[i])
+		key.Caveats = conflicts.caveats(&batch[i])
 		if len(key.TransactionConflicts) > 0 {
 			r.Torn.add(key)
 		}
@@ -480,7 +480,7 @@ func (u *job) publish(ctx context.Context, t *tenant, batch []difference, confli
 	for i := range batch {
 		d := &batch[i]
 		key := t.decision(d)
-		key.Marks = conflicts.marks(d)
+		key.Caveats = conflicts.caveats(d)
 		if d.Action == ActionConflict {
 			content, err := current.next(ctx)
 			if err != nil {

@@ -213,7 +213,8 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 			TenantId: cluster.Tenant, Key: "k", IdempotencyKey: "delete",
 		})
 		r.want("a delete", err, "")
-		r.want("a transaction that names a record", r.transact(coord.RequestMark+"x", deletion("k")), "INVALID_REQUEST")
+		r.want("a transaction that names a record", r.transact(coord.RequestPrefix+"x", deletion("k")),
+			"INVALID_REQUEST")
 		time.Sleep(cluster.IdempotencyTTL + 10*time.Second)
 		r.want("a write after the TTL", r.write("k", 1, "later"), "")
 	})

@@ -1,5 +1,5 @@
 // JSON with exact integers. Node 20 has neither JSON.rawJSON nor the source text in revivers,
-// so an integer passes through the built-in functions as a string with a random mark.
+// so an integer passes through the built-in functions as a string with a random prefix.
 
 import { randomUUID } from "node:crypto";
 import { tagOf } from "./arguments.js";
@@ -8,15 +8,15 @@ import { invalid } from "./errors.js";
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 export function stringify(value: unknown): string {
-  let mark: string | undefined;
+  let prefix: string | undefined;
   function replace(this: Record<string, unknown>, name: string, part: unknown) {
-    if (typeof part === "bigint") return (mark ??= randomUUID()) + part;
+    if (typeof part === "bigint") return (prefix ??= randomUUID()) + part;
     if (survives(part, this[name]) || (part === undefined && name && !Array.isArray(this))) return part;
     throw new TypeError(`JSON would lose a value of the type ${this[name]?.constructor?.name}`);
   }
   try {
     const text = JSON.stringify(value, replace);
-    return mark ? text.replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1") : text;
+    return prefix ? text.replace(new RegExp(`"${prefix}(-?\\d+)"`, "g"), "$1") : text;
   } catch (cause) {
     throw invalid(`${cause}; pass bytes or plain data, or use toJSON or a codec`, cause);
   }
@@ -24,10 +24,10 @@ export function stringify(value: unknown): string {
 
 export function parse(text: string): unknown {
   if (!/\d{16}/.test(text)) return JSON.parse(text);
-  const mark = randomUUID();
-  const marked = text.replace(STRING_OR_NUMBER, (token) => (needsBigint(token) ? `"${mark}${token}"` : token));
-  return JSON.parse(marked, (_, part: unknown) =>
-    typeof part === "string" && part.startsWith(mark) ? BigInt(part.slice(mark.length)) : part,
+  const prefix = randomUUID();
+  const quoted = text.replace(STRING_OR_NUMBER, (token) => (needsBigint(token) ? `"${prefix}${token}"` : token));
+  return JSON.parse(quoted, (_, part: unknown) =>
+    typeof part === "string" && part.startsWith(prefix) ? BigInt(part.slice(prefix.length)) : part,
   );
 }
 

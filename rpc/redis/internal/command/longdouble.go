@@ -55,13 +55,13 @@ func splitNumber(text string) (mantissa string, exponent int64, valid bool) {
 		text = text[1:]
 	}
 	digits := "0123456789"
-	mark := "e"
+	exponentLetter := "e"
 	if rest, hexadecimal := strings.CutPrefix(text, "0x"); hexadecimal {
 		text = rest
 		digits = digits + "abcdef"
-		mark = "p"
+		exponentLetter = "p"
 	}
-	mantissa, scale, scaled := strings.Cut(text, mark)
+	mantissa, scale, scaled := strings.Cut(text, exponentLetter)
 	exponent, err := strconv.ParseInt(scale, 10, 64) // ParseInt clamps an exponent that is out of range.
 	if scaled && errors.Is(err, strconv.ErrSyntax) {
 		return "", 0, false

@@ -130,8 +130,8 @@ func (r *Reply) Size() int {
 // Encode writes the reply in RESP2 or RESP3. Flush of the writer reports errors.
 func (r *Reply) Encode(w *bufio.Writer, resp3 bool) {
 	b := w.AvailableBuffer()
-	header := func(mark byte, n int64) {
-		b = append(strconv.AppendInt(append(b, mark), n, 10), "\r\n"...)
+	header := func(typeByte byte, n int64) {
+		b = append(strconv.AppendInt(append(b, typeByte), n, 10), "\r\n"...)
 	}
 	switch kind := r.kind; {
 	case resp3 && (kind == KindNull || kind == KindNullArray):

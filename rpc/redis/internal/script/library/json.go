@@ -18,8 +18,8 @@ type jsonSettings struct {
 	convertSparse, encodeInvalid, decodeInvalid, markArrays, keepBuffer lua.Value
 }
 
-// arrayMark is the field of a metatable that makes a table an array, even if it is empty.
-const arrayMark = "__is_cjson_array"
+// arrayField is the field of a metatable that makes a table an array, even if it is empty.
+const arrayField = "__is_cjson_array"
 
 // jsonLibrary is Lua CJSON 2.1.0. The function find returns the settings of this instance of the library.
 func jsonLibrary(find func(*lua.Machine) *jsonSettings) fields {
@@ -192,7 +192,7 @@ func (e *jsonEncoder) text(s string) {
 
 // arrayLength returns the length of a table, and whether the table is encoded as an array.
 func (e *jsonEncoder) arrayLength(t *lua.Table) (int, bool) {
-	if lua.IsTrue(e.Metafield(t, arrayMark)) {
+	if lua.IsTrue(e.Metafield(t, arrayField)) {
 		return e.Len(t), true
 	}
 	count, highest, isList := shape(e.Machine, t)

@@ -68,7 +68,7 @@ func (d *jsonDecoder) value(depth int) lua.Value {
 	t := d.table(depth, tokenArrayEnd, "comma or array end")
 	if d.markArrays == true {
 		meta := d.NewTable()
-		d.Set(meta, arrayMark, true)
+		d.Set(meta, arrayField, true)
 		d.SetMetatable(t, meta)
 	}
 	return t
@@ -114,11 +114,11 @@ func (d *jsonDecoder) next() {
 	d.start = len(d.data) - len(rest)
 	d.at = d.start + 1
 	first := byteAt(rest, 0)
-	switch mark := strings.IndexByte("{}[]:,\x00", first); {
-	case mark >= 0:
+	switch punctuation := strings.IndexByte("{}[]:,\x00", first); {
+	case punctuation >= 0:
 		d.kind = [...]string{
 			tokenObject, tokenObjectEnd, tokenArray, tokenArrayEnd, tokenColon, tokenComma, tokenEnd,
-		}[mark]
+		}[punctuation]
 	case first == '"':
 		d.text()
 	case strings.HasPrefix(rest, "true"):

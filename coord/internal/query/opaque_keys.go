@@ -11,40 +11,40 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// A node marks a key whose terms it cannot show. A crowded key has too many. A locked key may have a new value already,
-// because a transaction responds before it unlocks. Either can belong anywhere in a query's order.
+// A key is opaque on a node that cannot show its terms. A crowded key has too many. A locked key may have a new value
+// already, because a transaction responds before it unlocks. Either can belong anywhere in a query's order.
 
 // evidence is what the nodes have shown of one stretch.
 type evidence struct {
 	scan      *indexScan
 	responses []cluster.ScanResponse
-	marked    []coord.Position           // marked has each marked key once.
-	markedBy  map[string][]*cluster.Peer // markedBy has the nodes that have marked a key.
+	opaque    []coord.Position           // opaque has each opaque key once.
+	opaqueOn  map[string][]*cluster.Peer // opaqueOn has the nodes on which a key is opaque.
 }
 
 func (s *indexScan) newEvidence(responses []cluster.ScanResponse) *evidence {
 	e := &evidence{scan: s, responses: responses}
 	for i := range responses {
-		for _, mark := range responses[i].Page.Marks {
-			if e.markedBy == nil {
-				e.markedBy = map[string][]*cluster.Peer{}
+		for _, key := range responses[i].Page.Opaque {
+			if e.opaqueOn == nil {
+				e.opaqueOn = map[string][]*cluster.Peer{}
 			}
-			if !e.isMarked(mark.Key) {
-				e.marked = append(e.marked, mark.Position)
+			if !e.isOpaque(key.Key) {
+				e.opaque = append(e.opaque, key.Position)
 			}
-			e.markedBy[mark.Key] = append(e.markedBy[mark.Key], responses[i].Peer)
+			e.opaqueOn[key.Key] = append(e.opaqueOn[key.Key], responses[i].Peer)
 		}
 	}
 	return e
 }
 
-func (e *evidence) isMarked(key string) bool { return e.markedBy[key] != nil }
+func (e *evidence) isOpaque(key string) bool { return e.opaqueOn[key] != nil }
 
-// quorumLacksEntry reports whether a quorum shows neither an entry, in any version, nor a mark of its key.
+// quorumLacksEntry reports whether a quorum lacks an entry in any version, and does not call its key opaque.
 func (e *evidence) quorumLacksEntry(entry coord.Position) bool {
 	order := e.scan.order()
 	compare := func(item coord.ScanItem, at coord.Position) int { return order.Compare(item.Position, at) }
-	showing := slices.Clip(e.markedBy[coord.KeyOfEntry(entry.Key)])
+	showing := slices.Clip(e.opaqueOn[coord.KeyOfEntry(entry.Key)])
 	for i := range e.responses {
 		if _, found := slices.BinarySearchFunc(e.responses[i].Page.Items, entry, compare); found {
 			showing = append(showing, e.responses[i].Peer)
@@ -59,12 +59,13 @@ func (e *evidence) quorumWithout(nodes []*cluster.Peer, token ring.Token) bool {
 	return e.scan.members.View.HasQuorumsIn(e.scan.tenant, ring.Span{First: token, Last: token}, others)
 }
 
-// placeMarked reads the marked keys, and so learns their places. If a quorum lacks a mark, its entries tell the place.
-func (s *indexScan) placeMarked(ctx context.Context, shown *evidence) error {
+// placeOpaque reads the opaque keys, and so learns their places. If a key is not opaque on a quorum, the entries of
+// that quorum tell its place.
+func (s *indexScan) placeOpaque(ctx context.Context, shown *evidence) error {
 	var unplaced []candidate
 	unknown := coord.KeyMetadata{Size: coord.UnknownSize}
-	for _, key := range shown.marked {
-		if _, placed := s.placed[key.Key]; !placed && !shown.quorumWithout(shown.markedBy[key.Key], key.Token) {
+	for _, key := range shown.opaque {
+		if _, placed := s.placed[key.Key]; !placed && !shown.quorumWithout(shown.opaqueOn[key.Key], key.Token) {
 			unplaced = append(unplaced, candidate{key: key.Key, KeyMetadata: unknown})
 		}
 	}
@@ -79,7 +80,8 @@ func (s *indexScan) placeMarked(ctx context.Context, shown *evidence) error {
 		}
 		for _, c := range window {
 			if len(c.value) > coord.ShortValueBytes {
-				// All marked values together could fill the memory. Few of them reach the page, and are read again.
+				// The values of all opaque keys together could fill the memory.
+				// Few of them reach the page, and are read again.
 				c.value = nil
 				c.state = unread
 			}
@@ -90,7 +92,7 @@ func (s *indexScan) placeMarked(ctx context.Context, shown *evidence) error {
 	return nil
 }
 
-// insertPlaced adds the marked keys that belong into a stretch, which begins after a name.
+// insertPlaced adds the opaque keys that belong into a stretch, which begins after a name.
 func (s *indexScan) insertPlaced(into *stretch, after string) {
 	if len(s.placed) == 0 {
 		return
@@ -109,23 +111,25 @@ func (s *indexScan) insertPlaced(into *stretch, after string) {
 	slices.SortFunc(into.candidates, func(a, b candidate) int { return compare(a.name, b.name) })
 }
 
-var errTooManyMarks = fmt.Errorf("%w: more than %d keys of the prefix are locked or crowded",
-	coord.ErrReplicaRejected, coord.MaxMarks)
+var errTooManyOpaque = fmt.Errorf("%w: more than %d keys of the prefix are locked or crowded",
+	coord.ErrReplicaRejected, coord.MaxOpaqueKeys)
 
-// maxMarkAttempts limits how often a page without a deadline asks nodes that have too many marks.
-const maxMarkAttempts = 16
+// maxOpaqueAttempts limits how often a page without a deadline asks nodes that have too many opaque keys.
+const maxOpaqueAttempts = 16
 
-// endLocks reads the locked keys of a node that has too many marks. That also ends the locks of dead coordinators.
-func (s *indexScan) endLocks(ctx context.Context, marks []coord.MarkedKey) error {
+// endLocks reads the locked keys of a node that has too many opaque keys.
+// That also ends the locks of dead coordinators.
+func (s *indexScan) endLocks(ctx context.Context, keys []coord.OpaqueKey) error {
 	var locked []coord.KeyVersion
-	for _, mark := range marks {
-		if mark.Locked {
-			locked = append(locked, coord.KeyVersion{Key: mark.Key, Undecided: true})
+	for _, key := range keys {
+		if key.Locked {
+			locked = append(locked, coord.KeyVersion{Key: key.Key, Undecided: true})
 		}
 	}
 	if len(locked) == 0 {
 		return fmt.Errorf("%w: %s cannot serve this prefix, because %d or more of its keys have arrays of over %d "+
-			"elements; shorten those, or set scan", coord.ErrIndexNotFound, s.index, coord.MaxMarks, term.MaxElements)
+			"elements; shorten those, or set scan",
+			coord.ErrIndexNotFound, s.index, coord.MaxOpaqueKeys, term.MaxElements)
 	}
 	s.cost.Reads += len(locked)
 	return s.Settle(ctx, s.Tenant, locked, true)
