@@ -25,7 +25,8 @@
 //   - A plain write is unconditional. A conditional change depends on the current value, and takes a round of Paxos.
 //   - The backlog is what a storage node has missed: hints and dirty ranges (HintBacklog).
 //   - The horizon is the time up to which a storage node may have dropped stamped keys (ForgetRequest).
-//   - A gap is an interval of dead names that the listings of a storage node skip (HideRequest).
+//   - A gap is an interval of dead names that the listings of a storage node skip (HideRequest). What is missing from a
+//     log is a hole.
 //   - A term is the ordered encoding of a JSON field's value. A secondary index (Index) has an entry for each term of a
 //     key. A key whose terms the index cannot show is opaque (OpaqueKey).
 //   - A mark identifies the snapshots of a backup, on which the next backup can build (BackupMark, NodeMark).

@@ -94,7 +94,7 @@ const WatchLag = 10 * time.Second
 type WatchUpdate struct {
 	// Keys contains the newest committed version of each key. The version of a deleted key is zero, a tombstone or
 	// Stripped. Stripped means that a quorum read has found the value expired; no clock may be used to decide that.
-	// The versions of a key arrive in order, possibly with gaps. The receiver must not change the versions.
+	// The versions of a key arrive in order, but some may be left out. The receiver must not change the versions.
 	Keys []KeyVersion
 	// Encodings has an entry for each collection in Keys, by key. All watches that get the same read share the entry.
 	Encodings map[string]*Encoding

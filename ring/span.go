@@ -29,7 +29,7 @@ func Share(spans []Span) (share float64) {
 }
 
 // Union merges spans into at most limit sorted, disjoint spans. If an exact union needs more spans,
-// the last span of the result also covers the gaps between the remaining spans.
+// the last span of the result also covers the tokens between the remaining spans.
 func Union(spans []Span, limit int) (union []Span) {
 	for _, s := range slices.SortedFunc(slices.Values(spans), func(a, b Span) int {
 		return cmp.Compare(a.First, b.First)

@@ -46,7 +46,7 @@ func (m *multiKeyPromises) load(db *pebble.DB, w *writer) error {
 		return fmt.Errorf("read multi-key promises: %w", err)
 	}
 
-	// The promises move to the first slots, so that no gaps need to be known.
+	// The promises move to the first slots, so that all later slots are known to be free.
 	m.slots = map[*acceptor.MultiKeyPromise]uint32{}
 	for _, p := range stored {
 		m.on(w).Keep(p)

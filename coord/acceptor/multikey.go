@@ -78,7 +78,7 @@ type MultiKeyPromises struct {
 	byKey map[coord.Position]*MultiKeyPromise
 
 	// wanted has the keys on which a promise has held up another writer, and until when that writer goes first.
-	// Otherwise transactions that follow each other without a gap would starve it.
+	// Otherwise transactions that follow each other without a pause would starve it.
 	wanted       map[coord.Position]time.Duration
 	refusesUntil time.Duration
 }

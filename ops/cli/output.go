@@ -163,14 +163,14 @@ func (t *terminal) table(rows [][]string) string {
 	var b strings.Builder
 	for _, row := range rows {
 		for i, cell := range row {
-			gap := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+2)
+			padding := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+2)
 			if i == len(row)-1 {
-				gap = "\n"
+				padding = "\n"
 			}
 			if code := stateColours[cell]; coloured && code != "" && isState(rows[0][i]) {
 				cell = code + cell + plain
 			}
-			b.WriteString(cell + gap)
+			b.WriteString(cell + padding)
 		}
 	}
 	return b.String()

@@ -75,7 +75,7 @@ required.`,
 				Name: "log", Value: (*texts)(&g.opts.Logs),
 				Usage: "a `FILE` with a coordinator's log of writes, for -subject; can be repeated",
 			},
-			boolFlag(&g.opts.AcceptGaps, "accept-gaps", "proceed although the logs lack lines of the period"),
+			boolFlag(&g.opts.AcceptHoles, "accept-gaps", "proceed although the logs lack lines of the period"),
 			boolFlag(&g.opts.Plan, "plan", "show what would change, and change nothing"),
 			boolFlag(&g.opts.SkipConflicts, "skip-conflicts", "undo the other keys although some conflict"),
 			identityFlag(&g.opts.IdentityFiles),
@@ -98,7 +98,7 @@ func (g *undoCommand) parse(paths []string) error {
 	files := slices.Concat(paths, o.KeyFiles, o.Logs)
 	stdin := slices.Index(files, "-")
 	switch location := slices.ContainsFunc(paths, objectstore.IsLocation); {
-	case o.Subject == "" && (len(o.Logs) > 0 || o.Issuer != nil || o.AcceptGaps):
+	case o.Subject == "" && (len(o.Logs) > 0 || o.Issuer != nil || o.AcceptHoles):
 		return wrongUsage("-log, -issuer and -accept-gaps need -subject NAME")
 	case o.Subject != "" && len(o.Logs) == 0:
 		return wrongUsage("-subject needs the log of writes of each coordinator: -log FILE")

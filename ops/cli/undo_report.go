@@ -137,10 +137,10 @@ func (g *undoCommand) formatTornCounts(t *undo.Result) string {
 func (g *undoCommand) warnings(r *undo.Report) (warnings []string) {
 	warn := func(format string, args ...any) { warnings = append(warnings, fmt.Sprintf(format, args...)) }
 	subject := human.Text(g.opts.Subject)
-	if len(r.Gaps) > 0 {
+	if len(r.Holes) > 0 {
 		warn("The period has %s. The undo may miss writes of %s in a gap. It may also overwrite a good write in a "+
 			"gap that no backup holds: %s.",
-			human.Count(int64(len(r.Gaps)), "gap"), subject, human.Abridge(r.Gaps, "; "))
+			human.Count(int64(len(r.Holes)), "gap"), subject, human.Abridge(r.Holes, "; "))
 	}
 	if len(r.StaleLogs) > 0 {
 		warn("These logs break off before the period. Unless their coordinators crashed then, their later lines are "+

@@ -53,7 +53,9 @@ func snapshotScope(rf int) scanScope {
 
 // Covers reports whether every majority of any key's replicas includes one of the given members, so that these members
 // together have every write that was acknowledged at quorum in v's ring. rf is the tenant's replication factor.
-func (v *View) Covers(rf int, members []*Peer) bool { return v.gap(snapshotScope(rf), members) == nil }
+func (v *View) Covers(rf int, members []*Peer) bool {
+	return v.unmetQuorum(snapshotScope(rf), members) == nil
+}
 
 // CheckCoverage returns a *coord.QuorumError unless the members without an error cover the ring (see Covers).
 // errs[i] is the error of asked[i], and phase says what the members were asked for.
@@ -64,21 +66,21 @@ func (v *View) CheckCoverage(phase string, rf int, asked []*Peer, errs []error) 
 // HasQuorums reports whether the peers include the quorums of a read for every key with the replication factor rf.
 // If all of them accept v's epoch, no such key was written in a newer ring.
 func (v *View) HasQuorums(rf int, peers []*Peer) bool {
-	return v.gap(v.scopeOfFactor(rf), peers) == nil
+	return v.unmetQuorum(v.scopeOfFactor(rf), peers) == nil
 }
 
 // HasQuorumsIn is like HasQuorums for the keys of one tenant in a span.
 func (v *View) HasQuorumsIn(t *coord.Tenant, span ring.Span, peers []*Peer) bool {
-	return v.gap(v.scopeOf(t.Keyspace, t.ReplicationFactor, span), peers) == nil
+	return v.unmetQuorum(v.scopeOf(t.Keyspace, t.ReplicationFactor, span), peers) == nil
 }
 
 // checkQuorums returns a *coord.QuorumError unless the nodes without an error suffice for a scan.
 func (v *View) checkQuorums(phase string, scope scanScope, asked []*Peer, errs []error) error {
-	gap := v.gap(scope, Succeeded(asked, errs))
-	if gap == nil {
+	unmet := v.unmetQuorum(scope, Succeeded(asked, errs))
+	if unmet == nil {
 		return nil
 	}
-	return quorumError(phase, gap.voters, gap.need, asked, errs)
+	return quorumError(phase, unmet.voters, unmet.need, asked, errs)
 }
 
 // quorumError describes a replica set of which fewer nodes have responded than needed.
@@ -113,20 +115,20 @@ type scanQuorum struct {
 	need   int
 }
 
-// coverage caches the last result of View.gap for the whole ring.
+// coverage caches the last result of View.unmetQuorum for the whole ring.
 type coverage struct {
 	scope     scanScope
 	responded string
-	gap       *scanQuorum
+	unmet     *scanQuorum
 }
 
-// gap returns a quorum of a scan that the nodes which have responded do not meet, or nil.
-func (v *View) gap(scope scanScope, responded []*Peer) *scanQuorum {
+// unmetQuorum returns a quorum of a scan that the nodes which have responded do not meet, or nil.
+func (v *View) unmetQuorum(scope scanScope, responded []*Peer) *scanQuorum {
 	if v.missesFew(scope, responded) {
 		return nil
 	}
 	if scope.span != ring.Everything() {
-		return v.findGap(scope, responded)
+		return v.findUnmetQuorum(scope, responded)
 	}
 
 	// The ring has thousands of replica sets, and successive pages of a listing usually lack the same nodes.
@@ -137,11 +139,11 @@ func (v *View) gap(scope scanScope, responded []*Peer) *scanQuorum {
 	slices.Sort(ids)
 	found := coverage{scope: scope, responded: strings.Join(ids, "\x00")}
 	if last := v.covered.Load(); last != nil && last.scope == scope && last.responded == found.responded {
-		return last.gap
+		return last.unmet
 	}
-	found.gap = v.findGap(scope, responded)
+	found.unmet = v.findUnmetQuorum(scope, responded)
 	v.covered.Store(&found)
-	return found.gap
+	return found.unmet
 }
 
 // missesFew reports whether so few members are missing that even a replica set with all of them keeps its majority.
@@ -154,7 +156,7 @@ func (v *View) missesFew(scope scanScope, responded []*Peer) bool {
 	return few(v.Members, v.IntactMembers(), scope.rf) && (scope.nextRF == 0 || few(next, next, scope.nextRF))
 }
 
-func (v *View) findGap(scope scanScope, responded []*Peer) *scanQuorum {
+func (v *View) findUnmetQuorum(scope scanScope, responded []*Peer) *scanQuorum {
 	for quorum := range v.quorums(scope) {
 		if Common(quorum.voters, responded) < quorum.need {
 			return &quorum

@@ -194,7 +194,7 @@ func (r *pageRequest) notePage(p *Peer, began time.Time, err error) {
 
 // covered is the Enough of the page.
 func (r *pageRequest) covered(responded []*Peer) bool {
-	return r.fallBack.Load() || (r.View.gap(r.scope, responded) == nil && !r.values.awaitsSource(responded))
+	return r.fallBack.Load() || (r.View.unmetQuorum(r.scope, responded) == nil && !r.values.awaitsSource(responded))
 }
 
 // extendScans continues scans that were asked for too few keys, until the responses together cover the first

@@ -8,7 +8,7 @@
 // or a higher version was sent. A committed version is in the logs of a quorum, so
 // the logs of a minority of each key's replicas may be unreachable. If A and B log version 5 of a key and a
 // client writes version 6 before the read, the watch sends only 6. If the logs
-// may have a gap, the watch lists all keys again (a resync).
+// may have a hole, the watch lists all keys again (a resync).
 //
 // A watch that is behind reads the keys in batches, and its token advances with each batch (see follower). A resync
 // gets most of the reads, and ends when its own keys have been sent.

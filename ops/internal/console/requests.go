@@ -13,7 +13,7 @@ import (
 const (
 	// maxGroups limits the rows of slow and failed requests that are remembered. Similar requests share a row.
 	maxGroups = 100
-	// sameMoment is the longest gap between two similar requests that still share a row on the page.
+	// sameMoment is the longest time between two similar requests that still share a row on the page.
 	sameMoment = time.Minute
 	// maxKeyBytes and maxErrorBytes limit the strings that are kept of a request.
 	maxKeyBytes   = 128

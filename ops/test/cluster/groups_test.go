@@ -185,7 +185,7 @@ func TestRebalance_NewNodeAloneReceivesKeysAndFillsAGap(t *testing.T) {
 	}}.run(t)
 }
 
-// With a gap in group-1, n7 would get that group if it were treated as a new node.
+// With a vacancy in group-1, n7 would get that group if it were treated as a new node.
 func TestTopology_NodeKeepsItsGroup(t *testing.T) {
 	scenario{cluster.Config{Nodes: 7}, func(c *cluster.Cluster) {
 		const want = "map[group-1:[n1 n3] group-2:[n4 n5 n6] group-3:[n7]]"

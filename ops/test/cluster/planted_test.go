@@ -86,7 +86,7 @@ func TestPlantedBugs(t *testing.T) {
 	plant(collectionNeedsAMajority, mutant.ReliesOnStore)
 	plant(lostDisksAreRebuiltTogether, mutant.RebuildsWaitForEachOther)
 	plant(unrecordedKeyspaceIsKept, mutant.AbsenceDeletes)
-	plant(watchResyncsAfterGap, mutant.GapsIgnored)
+	plant(watchResyncsAfterHole, mutant.HolesIgnored)
 	plant(deletionsOutlastDisconnection, mutant.SuccessorIsSameTenant)
 	plant(halfListedTenantIsDeleted, mutant.SuccessorIsSameTenant)
 	plant(strangeTokensAreErrors, mutant.UnknownIsDeleted, mutant.TokenOfAnyCluster)

@@ -37,8 +37,8 @@ func widen(run *randomRun) {
 
 	run.WithoutGroups = choices.IntN(5) < 2
 	if !run.WithoutGroups {
-		run.gaps = choices.IntN(3)
-		run.Nodes += run.gaps
+		run.vacancies = choices.IntN(3)
+		run.Nodes += run.vacancies
 	}
 
 	// Each node costs CPU time for as long as the run lasts.
@@ -50,7 +50,7 @@ func widen(run *randomRun) {
 func (n *nemesis) beginWide() {
 	c := n.c
 	groups := c.Groups()
-	for _, name := range slices.Sorted(maps.Keys(groups))[:n.gaps] {
+	for _, name := range slices.Sorted(maps.Keys(groups))[:n.vacancies] {
 		c.Await(c.Remove(c.Node(oneOf(n, groups[name]...)), coord.Removal{}))
 	}
 	c.Logf("the groups are %v", c.Groups())

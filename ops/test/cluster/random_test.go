@@ -92,7 +92,7 @@ type randomRun struct {
 	together         bool // together is set if all keys have the same replicas at first.
 	strikes          bool // strikes adds faults that are aimed at multi-key rounds.
 	wide             bool // wide is set by widen.
-	gaps             int  // gaps is the number of members that leave before the workloads start.
+	vacancies        int  // vacancies is the number of members that leave before the workloads start.
 
 	reached tally // reached counts what a wide run has met.
 }

@@ -76,7 +76,7 @@ var tokenCoversOnlySentChanges = scenario{cluster.Config{}, func(c *cluster.Clus
 
 func TestWatch_ResumesAtAnotherCoordinator(t *testing.T) { tokenCoversOnlySentChanges.run(t) }
 
-var watchResyncsAfterGap = scenario{cluster.Config{}, func(c *cluster.Cluster) {
+var watchResyncsAfterHole = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	token := currentToken(c)
 	c.Put("k", "v")
 	for _, n := range c.Nodes() {
@@ -89,7 +89,7 @@ var watchResyncsAfterGap = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	})
 }}
 
-func TestWatch_ResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterGap.run(t) }
+func TestWatch_ResyncsAfterChangeLogsAreLost(t *testing.T) { watchResyncsAfterHole.run(t) }
 
 // lostVersion is a wrapper for Intercept. It reports changes of the key "trigger" as a high version
 // of "k", like a node that has logged such a version and then ceased to be a replica.

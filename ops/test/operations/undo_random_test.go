@@ -389,7 +389,7 @@ func (s *deploySite) undoRecoveredTransaction(coordinatorDies bool) {
 	if err == nil || !strings.Contains(err.Error(), "the log breaks off") {
 		s.Errorf("the undo has ended with %v, want a gap", err)
 	}
-	options.AcceptGaps = true
+	options.AcceptHoles = true
 	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, options, progress.Silent{})
 	s.Must(err)
 	s.expect("actions", actions, "map[logged:delete]")

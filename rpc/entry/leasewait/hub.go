@@ -159,7 +159,8 @@ const silence = heartbeat + 5*time.Second
 func (r *room) track(updates <-chan coord.WatchUpdate) error {
 	var last Sighting
 	var expiry <-chan time.Time
-	for gap := true; ; { // While gap is set, the watch may not report all changes since the last sighting.
+	// While incomplete is set, the watch may not report all changes since the last sighting.
+	for incomplete := true; ; {
 		var u coord.WatchUpdate
 		read := true
 		select {
@@ -168,8 +169,8 @@ func (r *room) track(updates <-chan coord.WatchUpdate) error {
 		case <-expiry:
 		case <-time.After(silence):
 		case u = <-updates:
-			read = gap
-			gap = u.Resync
+			read = incomplete
+			incomplete = u.Resync
 		}
 		var next Sighting
 		var err error

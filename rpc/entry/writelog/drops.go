@@ -13,54 +13,54 @@ const maxOwners = 1024
 // The zero owner stands for anybody.
 type owner struct{ tenant, subject string }
 
-// gap counts the dropped lines of a period. Its report may be written much later.
-type gap struct {
+// hole counts the dropped lines of a period. Its report may be written much later.
+type hole struct {
 	lines       int
 	first, last time.Time
 }
 
-// drops holds the gaps that are not reported yet.
-type drops map[owner]*gap
+// drops holds the holes that are not reported yet.
+type drops map[owner]*hole
 
-func (d drops) add(o owner, more gap) {
+func (d drops) add(o owner, more hole) {
 	if d[o] == nil && len(d) >= maxOwners {
 		o = owner{}
 	}
-	g := d[o]
-	if g == nil {
+	h := d[o]
+	if h == nil {
 		o.tenant = strings.Clone(o.tenant) // The id may share its memory with a large request.
 		d[o] = new(more)
 		return
 	}
-	g.add(more)
+	h.add(more)
 }
 
-// add extends g by another gap. A gap without lines has no period.
-func (g *gap) add(more gap) {
+// add extends h by another hole. A hole without lines has no period.
+func (h *hole) add(more hole) {
 	if more.lines == 0 {
 		return
 	}
-	if g.lines == 0 {
-		*g = more
+	if h.lines == 0 {
+		*h = more
 		return
 	}
 
-	g.lines += more.lines
-	if more.first.Before(g.first) {
-		g.first = more.first
+	h.lines += more.lines
+	if more.first.Before(h.first) {
+		h.first = more.first
 	}
-	if more.last.After(g.last) {
-		g.last = more.last
+	if more.last.After(h.last) {
+		h.last = more.last
 	}
 }
 
-// report returns the line that stands for the lines of a gap.
-func (g *gap) report(o owner) []byte {
-	b := fmt.Appendf(nil, `{"time":%q`, g.last.UTC().Format(time.RFC3339Nano))
-	b = appendField(b, "since", g.first.UTC().Format(time.RFC3339Nano))
+// report returns the line that stands for the lines of a hole.
+func (h *hole) report(o owner) []byte {
+	b := fmt.Appendf(nil, `{"time":%q`, h.last.UTC().Format(time.RFC3339Nano))
+	b = appendField(b, "since", h.first.UTC().Format(time.RFC3339Nano))
 	if o != (owner{}) {
 		b = appendField(b, "subject", o.subject)
 		b = appendField(b, "tenant", o.tenant)
 	}
-	return fmt.Appendf(b, `,"dropped":%d}`+"\n", g.lines)
+	return fmt.Appendf(b, `,"dropped":%d}`+"\n", h.lines)
 }

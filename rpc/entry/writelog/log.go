@@ -53,7 +53,7 @@ type Log struct {
 	oldest time.Time // oldest is the time of the queue's first line.
 	drops  drops
 	// flushing covers the lines that a flush has taken, and has neither written, reported nor given back to drops.
-	flushing gap
+	flushing hole
 
 	seq          uint64    // seq is the number of the last line. The first line has 1.
 	latest       time.Time // latest is the latest time of any line.
@@ -94,7 +94,7 @@ func (l *Log) Add(line *Line) {
 	}
 	if len(l.queue)+len(text) > room {
 		l.dropped.Add(1)
-		l.drops.add(owner{line.Tenant, line.Subject}, gap{1, now, now})
+		l.drops.add(owner{line.Tenant, line.Subject}, hole{1, now, now})
 		return
 	}
 	l.queue = append(l.queue, text...)
@@ -118,9 +118,9 @@ func (l *Log) Close(ctx context.Context) error {
 	}
 }
 
-// Gap returns one report for all lines that are neither written nor reported, or nil if there are none. After a
+// FinalReport returns one report for all lines that are neither written nor reported, or nil if there are none. After a
 // failed Close, the caller can try to write it in another way. The output may still take some of these lines.
-func (l *Log) Gap() []byte {
+func (l *Log) FinalReport() []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	missing := l.waiting()
@@ -131,9 +131,9 @@ func (l *Log) Gap() []byte {
 	return missing.report(owner{})
 }
 
-// waiting returns the gap that the loss of the queue and of the unreported drops would leave. The caller holds mu.
-func (l *Log) waiting() (all gap) {
-	all.add(gap{l.queued, l.oldest, l.now()})
+// waiting returns the hole that the loss of the queue and of the unreported drops would leave. The caller holds mu.
+func (l *Log) waiting() (all hole) {
+	all.add(hole{l.queued, l.oldest, l.now()})
 	for _, g := range l.drops {
 		all.add(*g)
 	}
@@ -201,7 +201,7 @@ func (l *Log) flush(end bool) error {
 	unwritten, err := l.write(unreported, l.spare)
 	if err == nil {
 		if heartbeat != nil {
-			_ = l.output(heartbeat) // A reader who misses a heartbeat assumes a gap, so this loss needs no report.
+			_ = l.output(heartbeat) // A reader who misses a heartbeat assumes a hole, so this loss needs no report.
 		}
 		return nil
 	}
@@ -209,18 +209,18 @@ func (l *Log) flush(end bool) error {
 	lost := bytes.Count(unwritten, []byte("\n"))
 	if lost > 0 {
 		l.dropped.Add(uint64(lost))
-		unreported.add(owner{}, gap{lost, oldest, l.now()})
+		unreported.add(owner{}, hole{lost, oldest, l.now()})
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.flushing = gap{}
+	l.flushing = hole{}
 	for o, g := range unreported {
 		l.drops.add(o, *g)
 	}
 	return err
 }
 
-// write passes reports and then lines to the output, until that fails. It removes the reported gaps from d.
+// write passes reports and then lines to the output, until that fails. It removes the reported holes from d.
 func (l *Log) write(d drops, lines []byte) (unwritten []byte, err error) {
 	for o, g := range d {
 		if err := l.output(g.report(o)); err != nil {

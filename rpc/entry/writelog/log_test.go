@@ -115,7 +115,7 @@ func TestCloseGivesUpOnAStalledOutput(t *testing.T) {
 func TestManySubjectsShareAReport(t *testing.T) {
 	d := drops{}
 	for i := range 3 * maxOwners {
-		d.add(owner{"shop", fmt.Sprint(i)}, gap{lines: 1})
+		d.add(owner{"shop", fmt.Sprint(i)}, hole{lines: 1})
 	}
 	if len(d) != maxOwners+1 || d[owner{}].lines != 2*maxOwners {
 		t.Errorf("%d reports, with %+v for anybody", len(d), d[owner{}])

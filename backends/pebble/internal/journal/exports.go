@@ -21,7 +21,7 @@ type exports struct {
 type export struct {
 	finished time.Duration   // finished is the newest snapshot that was read to the end, or 0.
 	current  time.Duration   // current is the newest snapshot whose first page was read.
-	through  *coord.Position // through is how far current was read without a gap, or nil at the start and the end.
+	through  *coord.Position // through is how far current was read without a hole, or nil at the start and the end.
 }
 
 // advance records that a snapshot was read from the position after up to next. nil stands for the start or the end.
@@ -41,9 +41,9 @@ func (x *exports) advance(keyspace string, snapshot time.Duration, after, next *
 		e.through = nil
 	}
 
-	// A gap arises if other nodes have served some pages without this one.
-	gap := after != nil && (e.through == nil || after.Compare(*e.through) > 0)
-	if gap || snapshot != e.current {
+	// A hole arises if other nodes have served some pages without this one.
+	hole := after != nil && (e.through == nil || after.Compare(*e.through) > 0)
+	if hole || snapshot != e.current {
 		return
 	}
 	if next == nil {

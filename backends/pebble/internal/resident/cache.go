@@ -136,7 +136,7 @@ func (c *Cache) Reset(empty bool) {
 		s.load = 0
 		s.lacks = everything()
 		if empty {
-			s.lacks = gap{}
+			s.lacks = uncached{}
 		}
 	})
 }

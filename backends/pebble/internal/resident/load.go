@@ -14,7 +14,7 @@ func (c *Cache) BeginLoad() Load {
 	l := Load{c, c.loads.Add(1)}
 	c.each(func(s *shard) {
 		s.load = l.id
-		s.evicted = gap{}
+		s.evicted = uncached{}
 	})
 	return l
 }
@@ -71,8 +71,8 @@ func (l Load) Omit(guests Rank) {
 // The guess is low, because a Load that fails leaves cells for a better one.
 const smallHead = 48
 
-// HasRoom reports whether a Load would probably close a gap, given the database's numbers of ordinary keys and guests.
-// Keys are spread evenly, so one shard with the gap stands for all.
+// HasRoom reports whether a Load would probably add all ordinary keys or all guests, given the database's numbers of
+// ordinary keys and guests. Keys are spread evenly, so one shard that lacks them stands for all.
 func (c *Cache) HasRoom(ordinary, guests int64) bool {
 	var room, triedOrdinary, triedGuests bool
 	shards := int64(len(c.shards))

@@ -20,9 +20,9 @@ type shard struct {
 	slots   []slot
 	keys    int // keys is the number of used slots.
 	stamp   Stamp
-	load    uint64 // load identifies the Load that is filling the shard, or is 0.
-	lacks   gap    // Outside lacks, a key that the shard does not hold is absent from the database.
-	evicted gap    // evicted covers the keys that the shard has lost since the last Load began.
+	load    uint64   // load identifies the Load that is filling the shard, or is 0.
+	lacks   uncached // Outside lacks, a key that the shard does not hold is absent from the database.
+	evicted uncached // evicted covers the keys that the shard has lost since the last Load began.
 }
 
 // rank returns the Rank of a key. The key is copied, so that the caller's buffer can stay on the stack.
@@ -31,24 +31,24 @@ func (s *shard) rank(key []byte) Rank {
 	return s.ranker(s.key)
 }
 
-// gap is a set of keys that may be missing from a shard. The zero gap is empty.
-type gap struct {
+// uncached is a set of keys that may be missing from a shard. The zero value is empty.
+type uncached struct {
 	ordinary bool // ordinary includes all keys except guests.
 	guests   Rank // The guests up to this rank are included.
 }
 
-func everything() gap { return gap{true, math.MaxInt64} }
+func everything() uncached { return uncached{true, math.MaxInt64} }
 
-func (g *gap) includes(r Rank) bool {
+func (u *uncached) includes(r Rank) bool {
 	if r == 0 {
-		return g.ordinary
+		return u.ordinary
 	}
-	return r <= g.guests
+	return r <= u.guests
 }
 
-func (g *gap) add(r Rank) {
-	g.ordinary = g.ordinary || r == 0
-	g.guests = max(g.guests, r)
+func (u *uncached) add(r Rank) {
+	u.ordinary = u.ordinary || r == 0
+	u.guests = max(u.guests, r)
 }
 
 // slot is an entry of the hash table, and 0 if free. A used slot has the position of a record in the upper half, and

@@ -182,8 +182,8 @@ func (l Listing) needs(orphan string) bool {
 		return true
 	}
 	return slices.ContainsFunc(l.Entries, func(e *Entry) bool {
-		gap := e.Previous != "" && e.Parent == nil
-		return gap && !lost.Began.Before(LabelOf(e.Chain).Began) && lost.Began.Before(e.Time)
+		lacksParent := e.Previous != "" && e.Parent == nil
+		return lacksParent && !lost.Began.Before(LabelOf(e.Chain).Began) && lost.Began.Before(e.Time)
 	})
 }
 

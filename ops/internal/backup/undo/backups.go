@@ -143,7 +143,7 @@ func (u *job) readStored(
 		}
 		path := a.Store.Path(e.DataObject())
 		a.Manifests[path] = &e.Manifest
-		dispensable := u.opts.AcceptGaps && !slices.Contains(chains, e)
+		dispensable := u.opts.AcceptHoles && !slices.Contains(chains, e)
 		for {
 			b, err := u.verify(ctx, a, []string{path}, 0, each)
 			if err == nil || dispensable || !u.dropDamaged(a, err) {

@@ -56,7 +56,7 @@ func (u *job) skipBetween(ctx context.Context, e *archive.Entry, problem error) 
 	if u.log == nil {
 		return problem
 	}
-	return u.noteGaps(problem.Error())
+	return u.noteHoles(problem.Error())
 }
 
 // inspection passes the versions in one backup in between to the log and to the keys. Each version in the file is one

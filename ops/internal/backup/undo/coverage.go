@@ -111,29 +111,29 @@ func (c *coverage) add(file string, l *logLine) (repeated bool) {
 	return repeated
 }
 
-// gaps describes all that the logs may lack in the period.
-func (c *coverage) gaps() (gaps []string) {
+// holes describes all that the logs may lack in the period.
+func (c *coverage) holes() (holes []string) {
 	for _, file := range slices.Sorted(maps.Keys(c.unnumbered)) {
-		gaps = append(gaps, fmt.Sprintf("%s has %s without a number, as release 0.4.0 writes them, so nothing shows "+
+		holes = append(holes, fmt.Sprintf("%s has %s without a number, as release 0.4.0 writes them, so nothing shows "+
 			"whether others are missing", file, human.Count(c.unnumbered[file], "line")))
 	}
 	for _, file := range slices.Sorted(maps.Keys(c.dropped)) {
-		gaps = append(gaps, fmt.Sprintf("%s reports that a coordinator has dropped %s",
+		holes = append(holes, fmt.Sprintf("%s reports that a coordinator has dropped %s",
 			file, human.Count(c.dropped[file], "line")))
 	}
 	if c.spans > maxSpans {
-		return append(gaps, fmt.Sprintf("the logs have more than %d pieces, as if they were filtered", maxSpans))
+		return append(holes, fmt.Sprintf("the logs have more than %d pieces, as if they were filtered", maxSpans))
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(c.runs)) {
-		for _, gap := range c.gapsOf(c.runs[id]) {
-			gaps = append(gaps, fmt.Sprintf("%s, run %s: %s", c.runs[id].file, human.Text(id), gap))
+		for _, hole := range c.holesOf(c.runs[id]) {
+			holes = append(holes, fmt.Sprintf("%s, run %s: %s", c.runs[id].file, human.Text(id), hole))
 		}
 	}
-	return gaps
+	return holes
 }
 
-func (c *coverage) gapsOf(r *run) (gaps []string) {
+func (c *coverage) holesOf(r *run) (holes []string) {
 	previous := span{end: 1}
 	for _, s := range r.spans {
 		if s.start > previous.end && c.overlaps(previous.after, s.before) {
@@ -141,20 +141,20 @@ func (c *coverage) gapsOf(r *run) (gaps []string) {
 			if !previous.after.IsZero() {
 				when = "after " + archive.FormatMoment(previous.after) + " and " + when
 			}
-			gaps = append(gaps, fmt.Sprintf("lines %d to %d are missing, %s", previous.end, s.start-1, when))
+			holes = append(holes, fmt.Sprintf("lines %d to %d are missing, %s", previous.end, s.start-1, when))
 		}
 		previous = s
 	}
 
 	// A process that has died was alive for at most the time until its next heartbeat.
 	if !r.ended && c.overlaps(previous.after, previous.after.Add(writelog.HeartbeatInterval)) {
-		gaps = append(gaps, fmt.Sprintf("the log breaks off at %s, because it was copied before the second backup, "+
+		holes = append(holes, fmt.Sprintf("the log breaks off at %s, because it was copied before the second backup, "+
 			"or the coordinator crashed", archive.FormatMoment(previous.after)))
 	}
-	return gaps
+	return holes
 }
 
-// stale describes the runs that break off before the period. After a crash, that is no gap. But a copy that is too old
+// stale describes the runs that break off before the period. After a crash, that is no hole. But a copy that is too old
 // looks the same.
 func (c *coverage) stale() (runs []string) {
 	for _, id := range slices.Sorted(maps.Keys(c.runs)) {

@@ -35,7 +35,7 @@ func recordedLog(t *testing.T) (lines []string, from, to time.Time) {
 	return lines, from, to
 }
 
-func TestGapsInTheLog(t *testing.T) {
+func TestHolesInTheLog(t *testing.T) {
 	log, from, to := recordedLog(t)
 	at := func(key string) int {
 		return slices.IndexFunc(log, func(line string) bool { return strings.Contains(line, `"key":"`+key+`"`) })
@@ -86,7 +86,7 @@ func TestGapsInTheLog(t *testing.T) {
 				seen.add("file", l)
 			}
 		}
-		got := strings.Join(seen.gaps(), "; ")
+		got := strings.Join(seen.holes(), "; ")
 		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") || (got == "" && len(seen.runs) == 0) {
 			t.Errorf("%s: got %q in %d runs, want %q", name, got, len(seen.runs), c.want)
 		}

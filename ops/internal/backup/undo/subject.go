@@ -105,7 +105,7 @@ func (u *job) readLogs(ctx context.Context) (err error) {
 	}
 
 	u.report.StaleLogs = s.coverage.stale()
-	if err := u.noteGaps(s.coverage.gaps()...); err != nil {
+	if err := u.noteHoles(s.coverage.holes()...); err != nil {
 		return err
 	}
 	if err := s.checkSelection(); err != nil {
@@ -114,19 +114,19 @@ func (u *job) readLogs(ctx context.Context) (err error) {
 	return s.fillHistories(ctx)
 }
 
-// noteGaps records what the undo cannot know, and fails unless the options accept that.
-func (u *job) noteGaps(gaps ...string) error {
-	if len(gaps) > 0 && !u.opts.AcceptGaps {
-		return gapError(gaps)
+// noteHoles records what the undo cannot know, and fails unless the options accept that.
+func (u *job) noteHoles(holes ...string) error {
+	if len(holes) > 0 && !u.opts.AcceptHoles {
+		return holeError(holes)
 	}
-	u.report.Gaps = append(u.report.Gaps, gaps...)
+	u.report.Holes = append(u.report.Holes, holes...)
 	return nil
 }
 
-func gapError(gaps []string) error {
+func holeError(holes []string) error {
 	return fmt.Errorf("the period has %s, so nothing was written: %s. The undo needs whole, unfiltered logs, "+
 		"with their rotated files. With -accept-gaps, the undo proceeds, but may miss bad writes and overwrite "+
-		"good ones", human.Count(int64(len(gaps)), "gap"), human.Abridge(gaps, "; "))
+		"good ones", human.Count(int64(len(holes)), "gap"), human.Abridge(holes, "; "))
 }
 
 // addLine takes any line of a log.

@@ -254,8 +254,8 @@ func TestUndoBySubjectObeysItsOptions(t *testing.T) {
 	if got, _ := c.try(t, Options{Stdin: strings.NewReader(lacking)}); !strings.Contains(got, "1 gap") {
 		t.Errorf("with a gap: %q", got)
 	}
-	got, r := c.try(t, Options{Stdin: strings.NewReader(lacking), AcceptGaps: true})
-	if got != "restore old" || len(r.Gaps) != 1 {
+	got, r := c.try(t, Options{Stdin: strings.NewReader(lacking), AcceptHoles: true})
+	if got != "restore old" || len(r.Holes) != 1 {
 		t.Errorf("with an accepted gap: %q and %+v", got, r)
 	}
 }

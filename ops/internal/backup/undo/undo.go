@@ -33,7 +33,8 @@ type Options struct {
 	Logs    []string // Logs are the files with the logs of writes of all coordinators.
 	// Start and End, unless zero, narrow the period of the subject's writes, which is that between the two backups.
 	Start, End time.Time
-	AcceptGaps bool // AcceptGaps proceeds although the logs are incomplete.
+	// AcceptHoles proceeds although the logs are incomplete. The flag and the messages call a hole a gap.
+	AcceptHoles bool
 
 	Plan          bool // Plan stops after the check.
 	SkipConflicts bool // SkipConflicts writes the other keys although some conflict.
@@ -74,7 +75,7 @@ func (o *Options) CommandLine(paths []string) string {
 		add("-issuer", *o.Issuer)
 	}
 	add("-log", o.Logs...)
-	if o.AcceptGaps {
+	if o.AcceptHoles {
 		words = append(words, "-accept-gaps")
 	}
 	if o.Plan {
@@ -159,7 +160,7 @@ type Report struct {
 	// The other fields are set only with Options.Subject.
 	Start, End     time.Time // Start and End bound the period of the subject's writes.
 	Earlier, Later int64     // These count the subject's writes before and after the period, which stay.
-	Gaps           []string  // Gaps describes the gaps that Options.AcceptGaps has accepted.
+	Holes          []string  // Holes describes the holes that Options.AcceptHoles has accepted.
 	StaleLogs      []string  // StaleLogs describes the logs that break off before the period.
 	Unlogged       []string  // Unlogged has the ids of the selected tenants whose log of writes is or was off.
 	// Unexplained counts the versions from the period that no line names, of keys that the subject did not write.

@@ -65,7 +65,7 @@ func (u *job) noteUnlogged(saved map[string]*format.Tenant) {
 	u.report.Unlogged = slices.Compact(u.report.Unlogged)
 }
 
-// checkAudit treats it as a gap if a tenant's log of writes was switched on in the period. A good write from before
+// checkAudit treats it as a hole if a tenant's log of writes was switched on in the period. A good write from before
 // then has no line, and its key would return to an older version.
 func (u *job) checkAudit(t *tenant, from, to *source.File) error {
 	auditIn := func(b *source.File) []bool {
@@ -79,6 +79,6 @@ func (u *job) checkAudit(t *tenant, from, to *source.File) error {
 	if u.log == nil || off < 0 || !slices.Contains(audits[off:], true) {
 		return nil
 	}
-	return u.noteGaps(fmt.Sprintf("the backups show the log of writes of tenant %q as on only in a part of the "+
+	return u.noteHoles(fmt.Sprintf("the backups show the log of writes of tenant %q as on only in a part of the "+
 		"period; a later -from may help", t.Tenant))
 }

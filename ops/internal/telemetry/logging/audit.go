@@ -86,7 +86,7 @@ func (a *Audit) Record(e AuditEntry) (await func(context.Context) error) {
 func (a *Audit) Dropped() uint64 { return a.dropped.Load() }
 
 // WriteLines writes JSON objects, one in each line, and waits for the output without a limit. It is for the log of
-// writes, which has its own queue, and marks its own gaps. Calls must not be concurrent.
+// writes, which has its own queue, and reports its own holes. Calls must not be concurrent.
 func (a *Audit) WriteLines(lines []byte) error {
 	written := newResult()
 	if a.file == nil {
@@ -143,11 +143,11 @@ func (a *Audit) addToLog(lines []byte, done func(error)) {
 type WriteLog interface {
 	// Close writes the queued lines, unless ctx ends first.
 	Close(ctx context.Context) error
-	// Gap returns a line that stands for all that a failed Close has left unwritten, or nil.
-	Gap() []byte
+	// FinalReport returns a line that stands for all that a failed Close has left unwritten, or nil.
+	FinalReport() []byte
 }
 
-// CloseWriteLog closes w, and waits for the output as long as Log.Flush does. If lines remain, their gap is marked.
+// CloseWriteLog closes w, and waits for the output as long as Log.Flush does. If lines remain, their loss is reported.
 func (a *Audit) CloseWriteLog(w WriteLog) (err error) {
 	output := &a.log.queue
 	if a.file != nil {
@@ -155,16 +155,16 @@ func (a *Audit) CloseWriteLog(w WriteLog) (err error) {
 	}
 	output.patiently(func(ctx context.Context) { err = w.Close(ctx) })
 
-	gap := w.Gap()
-	if gap == nil {
+	report := w.FinalReport()
+	if report == nil {
 		return err
 	}
-	toLog := func() { a.addToLog(gap, func(error) {}) }
+	toLog := func() { a.addToLog(report, func(error) {}) }
 	if a.file == nil {
 		toLog()
 		return err
 	}
-	a.file.add(gap, anyRoom, func(err error) {
+	a.file.add(report, anyRoom, func(err error) {
 		if err != nil {
 			toLog()
 		}

@@ -38,7 +38,7 @@ func (r *reader) Write(b []byte) (int, error) {
 type tally struct {
 	requests, reported int // reported is the sum of the reports of dropped lines.
 	entries            int
-	writes, inGaps     int
+	writes, inHoles    int
 }
 
 func (r *reader) tally(t *testing.T) (sum tally) {
@@ -53,7 +53,7 @@ func (r *reader) tally(t *testing.T) (sum tally) {
 		}
 		must.Succeed(t, json.Unmarshal(text, &line))
 		sum.reported += line.Lines
-		sum.inGaps += line.Dropped
+		sum.inHoles += line.Dropped
 		switch {
 		case line.Message == "request":
 			sum.requests++
@@ -202,7 +202,7 @@ func TestExitWritesOrMarksEveryLineOfTheLogOfWrites(t *testing.T) {
 			log.Flush()
 
 			got := r.tally(t)
-			if got.writes+got.inGaps < lines || (got.inGaps == 0) != complete || (err == nil) != complete {
+			if got.writes+got.inHoles < lines || (got.inHoles == 0) != complete || (err == nil) != complete {
 				t.Errorf("with %v for each write: got %+v and the error %v", pause, got, err)
 			}
 			time.Sleep(time.Hour) // The output takes the remaining lines, which ends its goroutine.
@@ -232,8 +232,8 @@ func TestStalledFileHoldsUpNeitherReloadNorExit(t *testing.T) {
 		must.Succeed(t, file.Close())
 		log.Flush()
 
-		if got := r.tally(t); got != (tally{entries: 1, inGaps: 3}) {
-			t.Errorf("the process's log has %+v, want the entry and the gap", got)
+		if got := r.tally(t); got != (tally{entries: 1, inHoles: 3}) {
+			t.Errorf("the process's log has %+v, want the entry and the report", got)
 		}
 		if text := must.Value(os.ReadFile(path))(t); len(text) > 0 {
 			t.Errorf("the stalled file has %q", text)

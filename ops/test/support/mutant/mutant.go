@@ -153,7 +153,7 @@ const (
 	ProposalUnreported     Bug = "a node does not log conditional writes for watches"
 	TokenAhead             Bug = "a resume token covers changes that have not been sent"
 	ExpiryByClock          Bug = "a watch reports an expiry without reading the key again"
-	GapsIgnored            Bug = "a watch goes on although a change of the ring has left a gap in its logs"
+	HolesIgnored           Bug = "a watch goes on although a change of the ring has left a hole in its logs"
 	FilterMissesNewWatch   Bug = "a new watch relies on a poll whose filter lacks its prefix"
 	ReadCoversLaterReports Bug = "a watch reuses a read that began before the change was reported"
 	NewestIsCommitted      Bug = "the newest version that a scan finds counts as committed"
