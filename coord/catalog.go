@@ -114,17 +114,17 @@ func (r TenantRecord) Checksum() uint64 {
 	return hashOf(text)
 }
 
-// TopologyStamp identifies a topology.
-type TopologyStamp struct {
+// TopologyID identifies a topology.
+type TopologyID struct {
 	Cluster string `json:"cluster"`
 	Epoch   uint64 `json:"epoch"`
 	Version uint64 `json:"version"`
 	Ring    uint64 `json:"ring"` // Ring is a hash of the fields that decide the quorums of keys, and of the stores.
 }
 
-// Stamp returns what identifies t. All topologies of one epoch have the same hash in TopologyStamp.Ring, unless the
+// ID returns what identifies t. All topologies of one epoch have the same hash in TopologyID.Ring, unless the
 // metadata store has lost recent writes and issued the epoch twice.
-func (t *Topology) Stamp() TopologyStamp {
+func (t *Topology) ID() TopologyID {
 	text := fmt.Appendln(nil, t.TenantsEpoch)
 	for _, n := range t.RingNodes() {
 		text = fmt.Appendln(text, n.ID, n.VirtualNodes, n.Zone)
@@ -141,21 +141,21 @@ func (t *Topology) Stamp() TopologyStamp {
 	}
 	text = append(text, t.Idempotency.Current.ID...)
 	text = append(text, t.Store...)
-	return TopologyStamp{Cluster: t.Cluster, Epoch: t.Epoch, Version: t.Version, Ring: hashOf(text)}
+	return TopologyID{Cluster: t.Cluster, Epoch: t.Epoch, Version: t.Version, Ring: hashOf(text)}
 }
 
 // Foreign reports whether two topologies belong to different clusters.
-func (s TopologyStamp) Foreign(o TopologyStamp) bool {
+func (s TopologyID) Foreign(o TopologyID) bool {
 	return s.Cluster != o.Cluster && s.Cluster != "" && o.Cluster != ""
 }
 
 // Conflicts reports whether two topologies of a cluster have different rings at one epoch.
-func (s TopologyStamp) Conflicts(o TopologyStamp) bool {
+func (s TopologyID) Conflicts(o TopologyID) bool {
 	return !s.Foreign(o) && s.Epoch == o.Epoch && s.Ring != o.Ring && s.Version != 0 && o.Version != 0
 }
 
 // After reports whether s is a later topology of the same cluster than o, and does not conflict with o.
-func (s TopologyStamp) After(o TopologyStamp) bool {
+func (s TopologyID) After(o TopologyID) bool {
 	return !s.Foreign(o) && !s.Conflicts(o) &&
 		cmp.Or(cmp.Compare(s.Epoch, o.Epoch), cmp.Compare(s.Version, o.Version)) > 0
 }
@@ -169,9 +169,9 @@ type CatalogRequest struct {
 	returns[CatalogResponse]
 	// NodeID and UUID name the intended node; any other node rejects the request. Empty strings match every node.
 	NodeID, UUID string
-	// Stamp identifies the topology that the calling coordinator has.
-	Stamp TopologyStamp
-	// Topology is the encoded topology that Stamp identifies, or nil. The node keeps a topology that is After the
+	// TopologyID identifies the topology that the calling coordinator has.
+	TopologyID TopologyID
+	// Topology is the encoded topology that TopologyID identifies, or nil. The node keeps a topology that is After the
 	// node's topology, and then rejects calls of lower epochs. A node without keys and tenant records also accepts
 	// the topology of another cluster.
 	Topology []byte
@@ -189,9 +189,9 @@ type CatalogRequest struct {
 // CatalogResponse is a storage node's copy of the topology and tenant records, after the request's changes are durable.
 type CatalogResponse struct {
 	NodeID, UUID string
-	Epoch        uint64        // Epoch is the highest epoch that the node knows, and may be above Stamp.Epoch.
-	Stamp        TopologyStamp // Stamp identifies the node's topology, and is zero if the node has no topology.
-	// Topology is the node's encoded topology, or nil if the request's Stamp is the same or later.
+	Epoch        uint64     // Epoch is the highest epoch that the node knows, and may be above TopologyID.Epoch.
+	TopologyID   TopologyID // TopologyID identifies the node's topology, and is zero if the node has no topology.
+	// Topology is the node's encoded topology, or nil if the request's TopologyID is the same or later.
 	Topology []byte
 	Tenants  []TenantRecord // Tenants are sorted by id.
 	Checksum uint64         // Checksum covers all of the node's tenant records, not only those in Tenants.
@@ -207,9 +207,9 @@ type CatalogSummaryRequest struct{ returns[CatalogSummary] }
 
 // CatalogSummary has the fields of a CatalogResponse that show whether a node's catalog has changed.
 type CatalogSummary struct {
-	UUID     string
-	Stamp    TopologyStamp
-	Checksum uint64
+	UUID       string
+	TopologyID TopologyID
+	Checksum   uint64
 }
 
 // ChangePosition is a position in a metadata store's log of changed tenant records. The zero value is no position.

@@ -16,7 +16,7 @@ import (
 type PruneRequest struct {
 	returns[PruneResponse]
 	// Topology is the caller's. The node rejects an older epoch, another cluster, and another ring of the same epoch.
-	Topology TopologyStamp
+	Topology TopologyID
 
 	Keyspace string
 	Start    string // Start is the lowest name to visit.

@@ -48,7 +48,7 @@ func offerRing(t *testing.T, n *Node, members int) (spans []ring.Span) {
 		topology.Nodes = append(topology.Nodes, coord.StorageNode{ID: fmt.Sprint("n", i), VirtualNodes: 10})
 	}
 	must.Value(n.Catalog(t.Context(), coord.CatalogRequest{
-		Stamp: coord.TopologyStamp{Epoch: topology.Epoch}, Topology: must.Value(topology.Encode())(t),
+		TopologyID: coord.TopologyID{Epoch: topology.Epoch}, Topology: must.Value(topology.Encode())(t),
 	}))(t)
 
 	placement := must.Value(topology.Ring())(t)

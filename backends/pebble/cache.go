@@ -68,14 +68,14 @@ func (s *scratch) record(e *entry) resident.Record {
 }
 
 // get fills in e from the cache, with a copy of the value if that has at most valueLimit bytes. After a miss, the
-// caller may read the database and call fill, which uses the returned stamp to detect a commit in between.
-func (c *cache) get(e *entry, valueLimit int) (stamp resident.Stamp, found bool) {
+// caller may read the database and call fill, which uses the returned count to detect a commit in between.
+func (c *cache) get(e *entry, valueLimit int) (count resident.WriteCount, found bool) {
 	return c.getWith(headcodec.Decoder{Intern: c.intern}, e, valueLimit)
 }
 
 // getWith is like get, but lets the caller choose how much of the head is decoded.
-func (c *cache) getWith(heads headcodec.Decoder, e *entry, valueLimit int) (stamp resident.Stamp, found bool) {
-	stamp = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
+func (c *cache) getWith(heads headcodec.Decoder, e *entry, valueLimit int) (count resident.WriteCount, found bool) {
+	count = c.Get(new(scratch).key(&e.key), func(r resident.Record) {
 		e.storedVersion = storedVersion{loaded: true}
 		if len(r.Head) == 0 {
 			found = true // The cache knows that the key is absent.
@@ -100,7 +100,7 @@ func (c *cache) getWith(heads headcodec.Decoder, e *entry, valueLimit int) (stam
 		}
 		found = e.loaded || e.size > valueLimit
 	})
-	return stamp, found
+	return count, found
 }
 
 // lookUp fills in e from the cache like get, and also counts the hit or miss for the metrics.
@@ -114,8 +114,8 @@ func (c *cache) lookUp(e *entry, valueLimit int) bool {
 	return found
 }
 
-func (c *cache) fill(e *entry, stamp resident.Stamp) {
-	c.Fill(new(scratch).key(&e.key), new(scratch).record(e), stamp)
+func (c *cache) fill(e *entry, count resident.WriteCount) {
+	c.Fill(new(scratch).key(&e.key), new(scratch).record(e), count)
 }
 
 // add adds a stored key to a load of the cache.

@@ -33,8 +33,8 @@ type catalog struct {
 
 // storedTopology leaves the topology encoded, so that fields which this release does not know are kept.
 type storedTopology struct {
-	Stamp   coord.TopologyStamp `json:"stamp"`
-	Encoded []byte              `json:"encoded"`
+	ID      coord.TopologyID `json:"stamp"`
+	Encoded []byte           `json:"encoded"`
 }
 
 func (c *catalog) load(db *pebble.DB, _ *writer) error {
@@ -144,7 +144,7 @@ func (n *Node) offerCatalog(ctx context.Context, req *coord.CatalogRequest) erro
 		return nil
 	}
 	// The task gets copies, because it may still run after ctx has ended the call.
-	topology := storedTopology{Stamp: req.Stamp, Encoded: bytes.Clone(req.Topology)}
+	topology := storedTopology{ID: req.TopologyID, Encoded: bytes.Clone(req.Topology)}
 	tenants := slices.Clone(req.Tenants)
 	merge := func(w *writer) error { return n.mergeCatalog(w, topology, tenants) }
 	return n.tasks.run(ctx, 0, func(cs *criticalSection) error { return cs.commit(refresh, merge) })
@@ -156,7 +156,7 @@ func (c *catalog) read(req *coord.CatalogRequest, keys int64) coord.CatalogRespo
 	defer c.mu.Unlock()
 	_, from := c.find(req.From)
 	resp := coord.CatalogResponse{
-		Stamp: c.topology.Stamp, Checksum: c.checksum,
+		TopologyID: c.topology.ID, Checksum: c.checksum,
 		Tenants: slices.Clone(c.tenants[from:min(from+req.Limit, len(c.tenants))]),
 	}
 	if req.ChangedSince != nil {
@@ -166,10 +166,10 @@ func (c *catalog) read(req *coord.CatalogRequest, keys int64) coord.CatalogRespo
 		}
 	}
 
-	if resp.Stamp.Foreign(req.Stamp) && c.vacant(keys) {
-		resp.Stamp = coord.TopologyStamp{} // A node without data is free to join the caller's cluster.
+	if resp.TopologyID.Foreign(req.TopologyID) && c.vacant(keys) {
+		resp.TopologyID = coord.TopologyID{} // A node without data is free to join the caller's cluster.
 	}
-	callerUpToDate := req.Stamp == resp.Stamp || req.Stamp.After(resp.Stamp)
+	callerUpToDate := req.TopologyID == resp.TopologyID || req.TopologyID.After(resp.TopologyID)
 	if !callerUpToDate {
 		resp.Topology = bytes.Clone(c.topology.Encoded)
 	}
@@ -180,7 +180,7 @@ func (c *catalog) read(req *coord.CatalogRequest, keys int64) coord.CatalogRespo
 func (c *catalog) summary(uuid string) coord.CatalogSummary {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return coord.CatalogSummary{UUID: uuid, Stamp: c.topology.Stamp, Checksum: c.checksum}
+	return coord.CatalogSummary{UUID: uuid, TopologyID: c.topology.ID, Checksum: c.checksum}
 }
 
 // unrecorded returns at most maxUnrecorded of the keyspaces that no tenant record covers.
@@ -228,7 +228,7 @@ func (n *Node) mergeCatalog(w *writer, offered storedTopology, tenants []coord.T
 	}
 
 	// Another cluster's records say nothing about the tenants here, even if the ids are the same.
-	sameCluster := topology.Stamp.Cluster == offered.Stamp.Cluster
+	sameCluster := topology.ID.Cluster == offered.ID.Cluster
 	updates := map[string]coord.TenantRecord{}
 	for _, r := range tenants {
 		stored, _ := c.find(r.ID)
@@ -243,13 +243,13 @@ func (n *Node) mergeCatalog(w *writer, offered storedTopology, tenants []coord.T
 	}
 
 	// The topology's epoch is stored in the same commit.
-	if err := n.epoch.adopt(w, topology.Stamp.Epoch); err != nil {
+	if err := n.epoch.adopt(w, topology.ID.Epoch); err != nil {
 		return err
 	}
-	if topology.Stamp != c.topology.Stamp {
+	if topology.ID != c.topology.ID {
 		n.secondary.follow(w, topology.Encoded)
 	}
-	newRing := topology.Stamp.Epoch != c.topology.Stamp.Epoch || topology.Stamp.Cluster != c.topology.Stamp.Cluster
+	newRing := topology.ID.Epoch != c.topology.ID.Epoch || topology.ID.Cluster != c.topology.ID.Cluster
 	w.whenDurable(func() { c.publish(topology, updates) })
 	w.whenDurable(func() { n.multiKey.followCatalog(w, newRing) })
 	if newRing {
@@ -274,8 +274,8 @@ func (c *catalog) accepts(_ *writer, offered storedTopology, keys int64) bool {
 	if len(offered.Encoded) == 0 {
 		return false
 	}
-	takeover := offered.Stamp.Foreign(c.topology.Stamp) && c.vacant(keys)
-	return takeover || offered.Stamp.After(c.topology.Stamp)
+	takeover := offered.ID.Foreign(c.topology.ID) && c.vacant(keys)
+	return takeover || offered.ID.After(c.topology.ID)
 }
 
 // vacant reports whether the node has neither tenants nor keys, so that another cluster may take over the node.
@@ -289,5 +289,5 @@ func (c *catalog) cluster(keys int64) string {
 	if c.vacant(keys) {
 		return ""
 	}
-	return c.topology.Stamp.Cluster
+	return c.topology.ID.Cluster
 }

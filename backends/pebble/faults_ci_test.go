@@ -66,9 +66,9 @@ func TestEveryPartOfATableCanBeDiscarded(t *testing.T) {
 				}
 			}
 			check(n.Catalog(t.Context(), coord.CatalogRequest{
-				Stamp:    coord.TopologyStamp{Epoch: epoch},
-				Topology: []byte("topology"),
-				Tenants:  []coord.TenantRecord{{ID: "t"}},
+				TopologyID: coord.TopologyID{Epoch: epoch},
+				Topology:   []byte("topology"),
+				Tenants:    []coord.TenantRecord{{ID: "t"}},
 			}))
 			raise := coord.LowWaterMarksRequest{Raise: []coord.LowWaterMark{{Range: 7, Timestamp: 1}}}
 			check(coord.Ask(t.Context(), n, coord.Header{Epoch: epoch}, raise))

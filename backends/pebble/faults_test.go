@@ -127,7 +127,7 @@ func use(disk vfs.FS) (acknowledged map[string]int64, stopped error) {
 		time.Sleep(3 * time.Second) // of a test's clock: tables are written
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_, _ = n.Catalog(ctx, coord.CatalogRequest{
-			Stamp: coord.TopologyStamp{Epoch: uint64(timestamp)}, Topology: []byte("topology"),
+			TopologyID: coord.TopologyID{Epoch: uint64(timestamp)}, Topology: []byte("topology"),
 		})
 		cancel()
 		for key := range acknowledged {

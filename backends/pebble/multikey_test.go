@@ -187,9 +187,9 @@ func TestStoredPromisesFollowTheOpenOnes(t *testing.T) {
 func TestVoidPromiseDoesNotReturnAfterACrash(t *testing.T) {
 	epoch := coord.NewestClusterVersion.FirstEpoch() + 1
 	topology := coord.Topology{Epoch: epoch, PromisesFrom: epoch}
-	stamp := coord.TopologyStamp{Epoch: epoch}
+	id := coord.TopologyID{Epoch: epoch}
 	for _, req := range []coord.CatalogRequest{
-		{Stamp: stamp, Topology: must.Value(topology.Encode())(t)},
+		{TopologyID: id, Topology: must.Value(topology.Encode())(t)},
 		{Tenants: []coord.TenantRecord{{ID: "t", Deleted: true}}},
 	} {
 		virtualtime.Test(t, func(t *testing.T) {

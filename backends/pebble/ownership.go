@@ -11,9 +11,9 @@ import (
 // ownership knows of which tokens the node is a replica, for as long as the node may also hold other keys: during a
 // migration, and until the node's cleanup. The zero value is ready, and safe for concurrent use.
 type ownership struct {
-	mu    sync.Mutex
-	stamp coord.TopologyStamp
-	owned *ownedSpans // owned belongs to the topology with that stamp.
+	mu         sync.Mutex
+	topologyID coord.TopologyID
+	owned      *ownedSpans // owned belongs to the topology with that id.
 }
 
 // ownedSpans has the tokens of one node in one ring, and is safe for concurrent use.
@@ -32,7 +32,7 @@ func (o *ownership) in(stored storedTopology, node string) (*ownedSpans, error) 
 	if len(stored.Encoded) == 0 {
 		return nil, nil
 	}
-	if stored.Stamp == o.stamp {
+	if stored.ID == o.topologyID {
 		return o.owned, nil
 	}
 
@@ -52,7 +52,7 @@ func (o *ownership) in(stored storedTopology, node string) (*ownedSpans, error) 
 		}
 		owned = &ownedSpans{node: node, ring: placement, byFactor: map[int][]ring.Span{}}
 	}
-	o.stamp = stored.Stamp
+	o.topologyID = stored.ID
 	o.owned = owned
 	return owned, nil
 }

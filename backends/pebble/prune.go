@@ -117,7 +117,7 @@ func (s *pruneStep) run(cs *criticalSection) (err error) {
 func (s *pruneStep) checkCatalog(*criticalSection) error {
 	req := &s.req
 	catalog := s.catalog
-	own := catalog.topology.Stamp
+	own := catalog.topology.ID
 	tenant, _ := catalog.find(coord.TenantOfKeyspace(req.Keyspace))
 
 	switch {

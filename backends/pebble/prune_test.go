@@ -17,15 +17,15 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-func prunedTopology() coord.TopologyStamp {
-	return coord.TopologyStamp{Cluster: "c", Epoch: coord.ClusterVersion4.FirstEpoch() + 1, Version: 1}
+func prunedTopology() coord.TopologyID {
+	return coord.TopologyID{Cluster: "c", Epoch: coord.ClusterVersion4.FirstEpoch() + 1, Version: 1}
 }
 
 // recordTenant gives a node prunedTopology and a tenant's record.
 func recordTenant(t *testing.T, n *Node, r coord.TenantRecord) {
 	t.Helper()
 	must.Value(n.Catalog(t.Context(), coord.CatalogRequest{
-		Stamp: prunedTopology(), Topology: []byte("{}"), Tenants: []coord.TenantRecord{r},
+		TopologyID: prunedTopology(), Topology: []byte("{}"), Tenants: []coord.TenantRecord{r},
 	}))(t)
 }
 

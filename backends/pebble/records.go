@@ -77,7 +77,7 @@ func (s *records) keyOf(call *coord.Call, i int) coord.Position {
 // load fills in e with the committed version of e.key, from the cache or else the database, and caches the version.
 // The value is copied only if it has at most valueLimit bytes.
 func (s *records) load(e *entry, buffer *[]byte, valueLimit int) error {
-	stamp, cached := s.cache.get(e, valueLimit)
+	count, cached := s.cache.get(e, valueLimit)
 	if cached {
 		return nil
 	}
@@ -86,10 +86,10 @@ func (s *records) load(e *entry, buffer *[]byte, valueLimit int) error {
 	*buffer = layout.AppendKey((*buffer)[:0], layout.Record, &e.key)
 	var err error
 	if e.size <= inlineBytes {
-		err = s.loadRecord(s.db, e, *buffer, valueLimit, stamp)
+		err = s.loadRecord(s.db, e, *buffer, valueLimit, count)
 	}
 	if err == nil && e.size > inlineBytes && e.size <= valueLimit {
-		err = s.loadLong(e, *buffer, stamp)
+		err = s.loadLong(e, *buffer, count)
 	}
 	if err != nil {
 		return readError(e.key.Token, e.key.Keyspace, err)
@@ -102,14 +102,15 @@ func readError(token ring.Token, keyspace string, err error) error {
 	return fmt.Errorf("read the key at token %016x of tenant %q: %w", uint64(token), keyspace, err)
 }
 
-// loadRecord fills in e from the record with a Pebble key, and caches the result unless a commit has overtaken stamp.
+// loadRecord fills in e from the record with a Pebble key, and caches the result unless a commit has come since the
+// cache returned count.
 // It omits a value that is above valueLimit, or is stored apart from the record.
-func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, valueLimit int, stamp resident.Stamp) error {
+func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, valueLimit int, count resident.WriteCount) error {
 	b, closer, err := r.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		// The absence is cached too, which spares a write that follows another lookup.
 		*e = entry{key: e.key, storedVersion: storedVersion{loaded: true}}
-		s.cache.fill(e, stamp)
+		s.cache.fill(e, count)
 		return nil
 	}
 	if err != nil {
@@ -131,7 +132,7 @@ func (s *records) loadRecord(r pebble.Reader, e *entry, key []byte, valueLimit i
 		e.value = nil
 		e.loaded = false
 	}
-	s.cache.fill(e, stamp)
+	s.cache.fill(e, count)
 	e.value = bytes.Clone(e.value) // Pebble's buffer is valid only until closer is closed.
 	return nil
 }
@@ -142,10 +143,10 @@ func (s *records) entryOf(key coord.Position, rec *record) entry {
 }
 
 // loadLong reads a record and the separately stored value from one snapshot.
-func (s *records) loadLong(e *entry, key []byte, stamp resident.Stamp) error {
+func (s *records) loadLong(e *entry, key []byte, count resident.WriteCount) error {
 	snapshot := s.db.NewSnapshot()
 	defer snapshot.Close()
-	err := s.loadRecord(snapshot, e, key, maxValueBytes, stamp)
+	err := s.loadRecord(snapshot, e, key, maxValueBytes, count)
 	if err != nil || e.loaded {
 		return err
 	}

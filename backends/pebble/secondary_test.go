@@ -30,9 +30,9 @@ func define(t testing.TB, n *Node, indexes ...coord.Index) {
 	t.Helper()
 	topology := coord.Topology{
 		Cluster: "c", Epoch: coord.NewestClusterVersion.FirstEpoch(), Indexes: indexes,
-		Version: n.catalog.storedTopology().Stamp.Version + 1,
+		Version: n.catalog.storedTopology().ID.Version + 1,
 	}
-	req := coord.CatalogRequest{Stamp: topology.Stamp(), Topology: must.Value(topology.Encode())(t)}
+	req := coord.CatalogRequest{TopologyID: topology.ID(), Topology: must.Value(topology.Encode())(t)}
 	must.Value(n.Catalog(t.Context(), req))(t)
 }
 

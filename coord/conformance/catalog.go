@@ -18,14 +18,14 @@ func (c *replicaCase) catalog(req coord.CatalogRequest) coord.CatalogResponse {
 	return resp
 }
 
-func stampAt(epoch uint64) coord.TopologyStamp {
-	return coord.TopologyStamp{Cluster: "ours", Epoch: epoch, Version: epoch, Ring: epoch}
+func topologyAt(epoch uint64) coord.TopologyID {
+	return coord.TopologyID{Cluster: "ours", Epoch: epoch, Version: epoch, Ring: epoch}
 }
 
 // adopt offers the replica a topology.
 func (c *replicaCase) adopt(epoch uint64, topology string) {
 	c.t.Helper()
-	c.catalog(coord.CatalogRequest{Stamp: stampAt(epoch), Topology: []byte(topology)})
+	c.catalog(coord.CatalogRequest{TopologyID: topologyAt(epoch), Topology: []byte(topology)})
 }
 
 func (c *replicaCase) wantTopology(epoch uint64, topology string) {
@@ -38,25 +38,25 @@ func (c *replicaCase) wantTopology(epoch uint64, topology string) {
 func topologyOnlyAdvances(c *replicaCase) {
 	c.open()
 	c.catalog(coord.CatalogRequest{
-		Stamp: coord.TopologyStamp{Cluster: "unused", Epoch: 1, Version: 9}, Topology: []byte("unused"),
+		TopologyID: coord.TopologyID{Cluster: "unused", Epoch: 1, Version: 9}, Topology: []byte("unused"),
 	})
 	c.adopt(3, "three")
 	c.apply("t", "k", version(now(), "c1", "v"))
-	for _, stamp := range []coord.TopologyStamp{
+	for _, id := range []coord.TopologyID{
 		{Cluster: "ours", Epoch: 2, Version: 9, Ring: 2},
 		{Cluster: "ours", Epoch: 3, Version: 2, Ring: 3},
 		{Cluster: "ours", Epoch: 3, Version: 9, Ring: 4},
 		{Cluster: "theirs", Epoch: 9, Version: 9, Ring: 9},
 	} {
-		got := c.catalog(coord.CatalogRequest{Stamp: stamp, Topology: []byte("other")})
-		if got.Stamp != stampAt(3) || string(got.Topology) != "three" {
-			c.t.Errorf("after %+v the replica holds %+v, %q", stamp, got.Stamp, got.Topology)
+		got := c.catalog(coord.CatalogRequest{TopologyID: id, Topology: []byte("other")})
+		if got.TopologyID != topologyAt(3) || string(got.Topology) != "three" {
+			c.t.Errorf("after %+v the replica holds %+v, %q", id, got.TopologyID, got.Topology)
 		}
 	}
-	later := coord.TopologyStamp{Cluster: "ours", Epoch: 3, Version: 4, Ring: 3}
-	got := c.catalog(coord.CatalogRequest{Stamp: later, Topology: []byte("later")})
-	if got.Stamp != later || got.Topology != nil {
-		c.t.Errorf("after a later version the replica holds %+v, and sends %q", got.Stamp, got.Topology)
+	later := coord.TopologyID{Cluster: "ours", Epoch: 3, Version: 4, Ring: 3}
+	got := c.catalog(coord.CatalogRequest{TopologyID: later, Topology: []byte("later")})
+	if got.TopologyID != later || got.Topology != nil {
+		c.t.Errorf("after a later version the replica holds %+v, and sends %q", got.TopologyID, got.Topology)
 	}
 	if d := c.describe(); d.Cluster != "ours" {
 		c.t.Errorf("the replica belongs to cluster %q", d.Cluster)
@@ -126,14 +126,14 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 	want := []coord.TenantRecord{
 		first, {ID: "b", Generation: 1, Deleted: true}, {ID: "c", Generation: 1, ReplicationFactor: 1},
 	}
-	c.catalog(coord.CatalogRequest{Stamp: stampAt(1), Tenants: []coord.TenantRecord{want[2], want[1], first}})
-	c.catalog(coord.CatalogRequest{Stamp: stampAt(1), Tenants: []coord.TenantRecord{
+	c.catalog(coord.CatalogRequest{TopologyID: topologyAt(1), Tenants: []coord.TenantRecord{want[2], want[1], first}})
+	c.catalog(coord.CatalogRequest{TopologyID: topologyAt(1), Tenants: []coord.TenantRecord{
 		{ID: "a", ReplicationFactor: 1, UpdatedAt: 9, PartitionBy: ring.ByTag},
 		{ID: "b", Generation: 1, ReplicationFactor: 3, Since: 9},
 		{ID: "c", Deleted: true},
 	}})
 	c.catalog(coord.CatalogRequest{
-		Stamp: coord.TopologyStamp{Cluster: "theirs"}, Tenants: []coord.TenantRecord{{ID: "a", Deleted: true}},
+		TopologyID: coord.TopologyID{Cluster: "theirs"}, Tenants: []coord.TenantRecord{{ID: "a", Deleted: true}},
 	})
 	check := func() {
 		c.t.Helper()

@@ -21,7 +21,7 @@ func recordsSinceChecksum(c *replicaCase) {
 	c.open()
 	c.adopt(1, "one")
 	offer := func(records ...coord.TenantRecord) uint64 {
-		return c.catalog(coord.CatalogRequest{Stamp: stampAt(1), Tenants: records}).Checksum
+		return c.catalog(coord.CatalogRequest{TopologyID: topologyAt(1), Tenants: records}).Checksum
 	}
 	want := func(since uint64, known bool, records ...coord.TenantRecord) {
 		c.t.Helper()

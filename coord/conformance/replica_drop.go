@@ -65,7 +65,7 @@ func pruneSelected(c *replicaCase) {
 	c.open()
 	ctx := c.t.Context()
 	// The first call gives the empty node the cluster version.
-	req := coord.PruneRequest{Topology: coord.TopologyStamp{Epoch: coord.ClusterVersion4.FirstEpoch() + 1}}
+	req := coord.PruneRequest{Topology: coord.TopologyID{Epoch: coord.ClusterVersion4.FirstEpoch() + 1}}
 	if resp, err := coord.Ask(ctx, c.r, coord.Header{}, req); err != nil || resp.Keyspace != "" {
 		c.t.Fatalf("prune an empty node: got %+v and error %v", resp, err)
 	}

@@ -667,7 +667,7 @@ func promisesVoided(c *replicaCase) {
 	c.wantPromise(coord.PromiseOverdue, "after")
 
 	deleted := []coord.TenantRecord{{ID: "t", Deleted: true}}
-	c.catalog(coord.CatalogRequest{Stamp: stampAt(topology.Epoch), Tenants: deleted})
+	c.catalog(coord.CatalogRequest{TopologyID: topologyAt(topology.Epoch), Tenants: deleted})
 	c.wantOpen(0)
 	late := recovery(at+1, "late").call(coord.CallPrepareKeys)
 	late.Epoch++

@@ -8,13 +8,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-func stampMessage(s coord.TopologyStamp) *storagepb.TopologyStamp {
+func topologyIDMessage(s coord.TopologyID) *storagepb.TopologyStamp {
 	return &storagepb.TopologyStamp{Cluster: s.Cluster, Epoch: s.Epoch, Version: s.Version, Ring: s.Ring}
 }
 
-// readStamp and readTenant copy strings, because the strings of a decoded message refer to the message's buffer.
-func readStamp(m *storagepb.TopologyStamp) coord.TopologyStamp {
-	return coord.TopologyStamp{
+// readTopologyID and readTenant copy strings, because the strings of a decoded message refer to the message's buffer.
+func readTopologyID(m *storagepb.TopologyStamp) coord.TopologyID {
+	return coord.TopologyID{
 		Cluster: strings.Clone(m.GetCluster()), Epoch: m.GetEpoch(), Version: m.GetVersion(), Ring: m.GetRing(),
 	}
 }

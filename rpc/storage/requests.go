@@ -60,29 +60,30 @@ var encodings = []*encoding{
 	row("Catalog", viaRPC, "catalog of",
 		func(_ coord.Header, r coord.CatalogRequest) *pb.CatalogRequest {
 			return &pb.CatalogRequest{
-				NodeId: r.NodeID, Uuid: r.UUID, Stamp: stampMessage(r.Stamp), Topology: r.Topology,
+				NodeId: r.NodeID, Uuid: r.UUID, Stamp: topologyIDMessage(r.TopologyID), Topology: r.Topology,
 				Tenants: convert.Each(r.Tenants, tenantMessage),
 				From:    r.From, Limit: int32(r.Limit), ChangedSince: r.ChangedSince,
 			}
 		},
 		func(m *pb.CatalogRequest) coord.NodeRequest {
 			return coord.CatalogRequest{
-				NodeID: m.NodeId, UUID: m.Uuid, Stamp: readStamp(m.Stamp), Topology: m.Topology,
+				NodeID: m.NodeId, UUID: m.Uuid, TopologyID: readTopologyID(m.Stamp), Topology: m.Topology,
 				Tenants: convert.Each(m.Tenants, readTenant),
 				From:    m.From, Limit: int(m.Limit), ChangedSince: m.ChangedSince,
 			}
 		},
 		func(_ coord.CatalogRequest, r coord.CatalogResponse) *pb.CatalogResponse {
 			return &pb.CatalogResponse{
-				NodeId: r.NodeID, Uuid: r.UUID, Epoch: r.Epoch, Stamp: stampMessage(r.Stamp),
+				NodeId: r.NodeID, Uuid: r.UUID, Epoch: r.Epoch, Stamp: topologyIDMessage(r.TopologyID),
 				Topology: r.Topology, Tenants: convert.Each(r.Tenants, tenantMessage), Checksum: r.Checksum,
 				Unrecorded: r.Unrecorded, OnlyChanges: r.OnlyChanges,
 			}
 		},
 		func(_ coord.CatalogRequest, m *pb.CatalogResponse) (coord.CatalogResponse, error) {
 			return coord.CatalogResponse{
-				NodeID: strings.Clone(m.NodeId), UUID: strings.Clone(m.Uuid), Epoch: m.Epoch, Stamp: readStamp(m.Stamp),
-				Topology: bytes.Clone(m.Topology), Tenants: convert.Each(m.Tenants, readTenant), Checksum: m.Checksum,
+				NodeID: strings.Clone(m.NodeId), UUID: strings.Clone(m.Uuid), Epoch: m.Epoch,
+				TopologyID: readTopologyID(m.Stamp),
+				Topology:   bytes.Clone(m.Topology), Tenants: convert.Each(m.Tenants, readTenant), Checksum: m.Checksum,
 				Unrecorded: convert.Each(m.Unrecorded, strings.Clone), OnlyChanges: m.OnlyChanges,
 			}, nil
 		},
@@ -198,13 +199,13 @@ var encodings = []*encoding{
 	row("Prune", viaRPC, "prune",
 		func(h coord.Header, r coord.PruneRequest) *pb.PruneRequest {
 			return &pb.PruneRequest{
-				Generation: h.Generation, Topology: stampMessage(r.Topology), Keyspace: r.Keyspace, Start: r.Start,
+				Generation: h.Generation, Topology: topologyIDMessage(r.Topology), Keyspace: r.Keyspace, Start: r.Start,
 				Deleted: r.Deleted, Spans: convert.Each(r.Spans, spanMessage), Since: r.Since,
 			}
 		},
 		func(m *pb.PruneRequest) coord.NodeRequest {
 			return coord.PruneRequest{
-				Topology: readStamp(m.Topology), Keyspace: m.Keyspace, Start: m.Start,
+				Topology: readTopologyID(m.Topology), Keyspace: m.Keyspace, Start: m.Start,
 				Deleted: m.Deleted, Spans: convert.Each(m.Spans, readSpan), Since: m.Since,
 			}
 		},

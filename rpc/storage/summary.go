@@ -44,11 +44,11 @@ func (t *task) summarize(ctx context.Context, replica coord.Replica) {
 }
 
 func summaryMessage(s coord.CatalogSummary) *storagepb.CatalogResponse {
-	return &storagepb.CatalogResponse{Uuid: s.UUID, Stamp: stampMessage(s.Stamp), Checksum: s.Checksum}
+	return &storagepb.CatalogResponse{Uuid: s.UUID, Stamp: topologyIDMessage(s.TopologyID), Checksum: s.Checksum}
 }
 
 func readSummary(m *storagepb.CatalogResponse) coord.CatalogSummary {
 	return coord.CatalogSummary{
-		UUID: strings.Clone(m.GetUuid()), Stamp: readStamp(m.GetStamp()), Checksum: m.GetChecksum(),
+		UUID: strings.Clone(m.GetUuid()), TopologyID: readTopologyID(m.GetStamp()), Checksum: m.GetChecksum(),
 	}
 }

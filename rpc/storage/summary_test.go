@@ -13,13 +13,13 @@ func TestSummaryIsCurrentAndBringsAHeartbeat(t *testing.T) {
 	for i, id := range []string{"shop", "blog"} {
 		topology := coord.Topology{Cluster: "c", Epoch: 1, Version: uint64(i + 1)}
 		full := must.Value(coord.Ask(t.Context(), s, coord.Header{}, coord.CatalogRequest{
-			Stamp: topology.Stamp(), Topology: must.Value(topology.Encode())(t),
+			TopologyID: topology.ID(), Topology: must.Value(topology.Encode())(t),
 			Tenants: []coord.TenantRecord{{ID: id, ReplicationFactor: 1}},
 		}))(t)
 		before := s.Heartbeat()
 
 		got := must.Value(coord.Ask(t.Context(), s, coord.Header{}, coord.CatalogSummaryRequest{}))(t)
-		want := coord.CatalogSummary{UUID: full.UUID, Stamp: topology.Stamp(), Checksum: full.Checksum}
+		want := coord.CatalogSummary{UUID: full.UUID, TopologyID: topology.ID(), Checksum: full.Checksum}
 		if got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}

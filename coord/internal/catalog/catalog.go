@@ -195,7 +195,7 @@ type memory struct {
 	seen state
 	sum  uint64 // sum is seen.checksum().
 	// offered identifies the last topology that was sent to the storage nodes.
-	offered coord.TopologyStamp
+	offered coord.TopologyID
 	// replicated[id] is set if m.seen and a majority of nodes have the tenant's latest record, and it is committed.
 	replicated map[string]bool
 	// complete is set once all tenant records were compared with a majority of the nodes.
@@ -229,13 +229,13 @@ func (m *memory) recall(s scope) state {
 
 // note remembers what the metadata store held in r, an exchange in which no storage node had anything newer.
 func (m *memory) note(r *round) {
-	stamp := r.stored.topology.Stamp()
+	topologyID := r.stored.topology.ID()
 	replicated := r.majority(&r.stored.topology, false) == nil
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if seen := m.seen.topology.Stamp(); !seen.After(stamp) {
+	if seen := m.seen.topology.ID(); !seen.After(topologyID) {
 		m.seen.topology = r.stored.topology
-		m.offered = stamp
+		m.offered = topologyID
 	}
 	for id, record := range r.stored.tenants {
 		if seen := m.seen.tenants[id]; !seen.After(record) {
@@ -256,7 +256,7 @@ func (m *memory) note(r *round) {
 	if !replicated || len(r.replies) == 0 || len(r.contested) > 0 {
 		return
 	}
-	m.confirmed = confirmation{stamp.Epoch, time.Now()}
+	m.confirmed = confirmation{topologyID.Epoch, time.Now()}
 	if r.scope.all {
 		m.complete = true
 		m.comparedAll = time.Now()

@@ -23,8 +23,8 @@ type comparison struct {
 	known state
 	// reached has the storage nodes' latest replies, with their topologies and tenant records.
 	reached   []reply
-	consulted coord.TopologyStamp // consulted identifies the last topology whose nodes were asked for a newer one.
-	sought    bool                // sought is set once the configured nodes were asked for a cluster.
+	consulted coord.TopologyID // consulted identifies the last topology whose nodes were asked for a newer one.
+	sought    bool             // sought is set once the configured nodes were asked for a cluster.
 }
 
 // compare exchanges the topology and the tenant records in s with the storage nodes, and restores the metadata store
@@ -45,7 +45,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			return nil, err
 		}
 
-		foreign := k.known.topology.Stamp().Foreign(stored.topology.Stamp())
+		foreign := k.known.topology.ID().Foreign(stored.topology.ID())
 		switch lost := foreign || k.known.ahead(&stored); {
 		case stored.topology.Version == 0 && k.known.topology.Version == 0 && !k.sought && c.leads.any():
 			// An empty store proves no new cluster: the nodes may belong to one whose store was lost.
@@ -54,7 +54,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			// The address of the store may be a mistake, so only Recover may fill it.
 			c.memory.remember(&k.known.topology)
 			return nil, c.fenceOff(ctx, "it is empty;")
-		case otherStore(&k.known.topology, &stored.topology) && k.known.topology.Stamp().After(stored.topology.Stamp()):
+		case otherStore(&k.known.topology, &stored.topology) && k.known.topology.ID().After(stored.topology.ID()):
 			return nil, c.fenceOff(ctx, replacedStore)
 		case lost && s.since != nil:
 			return nil, errNoBaseline
@@ -69,13 +69,13 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 			c.memory.remember(&k.known.topology)
 			reason := fmt.Sprintf("it holds cluster %s, not %s;", stored.topology.Cluster, k.known.topology.Cluster)
 			return nil, c.fenceOff(ctx, reason)
-		case lost && k.consulted != k.known.topology.Stamp():
+		case lost && k.consulted != k.known.topology.ID():
 			// The nodes may know more than this coordinator. A store that was restored without that could issue an
 			// epoch a second time.
 			err = c.consult(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
-		case last != nil && last.stored.topology.Stamp() == stored.topology.Stamp():
+		case last != nil && last.stored.topology.ID() == stored.topology.ID():
 			// The stored topology has not changed since the last exchange with the nodes,
 			// so that exchange is the result.
 			return c.accept(last), nil
@@ -144,7 +144,7 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 // The write gives the topology a higher version, which would hide a later topology that only the nodes have.
 func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) error {
 	k.known.merge(stored)
-	k.consulted = k.known.topology.Stamp()
+	k.consulted = k.known.topology.ID()
 	r, err := c.copies.exchange(ctx, everything, k.known.clone(), p)
 	if err == nil {
 		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
@@ -204,14 +204,14 @@ func (c *Catalog) arbitrate(ctx context.Context, k comparison, r *round, epoch u
 func (k *comparison) winner(r *round) *coord.Topology {
 	candidates := r.candidates(&k.known)
 	for _, t := range candidates {
-		ring := t.Stamp()
+		ring := t.ID()
 		have, need := r.count(t, true, func(r *reply) bool {
 			return (r.err == nil || errors.Is(r.err, coord.ErrFenced)) &&
-				r.Stamp.Epoch == ring.Epoch && !r.Stamp.Conflicts(ring)
+				r.TopologyID.Epoch == ring.Epoch && !r.TopologyID.Conflicts(ring)
 		})
 		if t.Epoch == r.stored.topology.Epoch && have >= max(need, 1) {
 			newest, _ := newestOf(slices.DeleteFunc(candidates, func(o *coord.Topology) bool {
-				return o.Stamp().Conflicts(ring)
+				return o.ID().Conflicts(ring)
 			}))
 			return newest
 		}
@@ -221,21 +221,21 @@ func (k *comparison) winner(r *round) *coord.Topology {
 
 // newestOf returns the newest topology, and whether another candidate has a different ring at the same epoch.
 func newestOf(candidates []*coord.Topology) (newest *coord.Topology, conflict bool) {
-	stamps := make([]coord.TopologyStamp, len(candidates))
+	ids := make([]coord.TopologyID, len(candidates))
 	at := 0
 	for i, t := range candidates {
-		stamps[i] = t.Stamp()
-		if stamps[i].After(stamps[at]) {
+		ids[i] = t.ID()
+		if ids[i].After(ids[at]) {
 			at = i
 		}
 	}
-	return candidates[at], slices.ContainsFunc(stamps, stamps[at].Conflicts)
+	return candidates[at], slices.ContainsFunc(ids, ids[at].Conflicts)
 }
 
 // restoration returns the write that updates the metadata store (stored) to the newest known data (k.known).
 func (k *comparison) restoration(stored *state) coord.Restoration {
 	t := &k.known.topology
-	if old := stored.topology.Stamp(); !t.Stamp().After(old) && !t.Stamp().Foreign(old) {
+	if old := stored.topology.ID(); !t.ID().After(old) && !t.ID().Foreign(old) {
 		t = &stored.topology
 	}
 	next := topology.Restored(t, max(stored.topology.Version, k.known.topology.Version))

@@ -10,7 +10,7 @@ import (
 
 // Two records of one keyspace can have different partition rules (see coord.TenantRecord.Conflicts). A node keeps the
 // rule that it received first, until a majority holds another one. So no rule is committed in place of one that a
-// majority has held, whatever the metadata store or the time stamps say.
+// majority has held, whatever the metadata store or the timestamps say.
 
 // settleRules finds the offered records that conflict with those of a node, and corrects the nodes that are outvoted.
 func (o *offer) settleRules(ctx context.Context, r *round) {

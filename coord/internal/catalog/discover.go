@@ -75,10 +75,10 @@ func (l *leads) discover(ctx context.Context) (coord.Topology, error) {
 		failures = errors.Join(failures, r.err)
 	}
 
-	confirms := func(r reply) bool { return r.topology != nil && r.Stamp.Cluster == last.Cluster }
+	confirms := func(r reply) bool { return r.topology != nil && r.TopologyID.Cluster == last.Cluster }
 	if slices.ContainsFunc(replies, confirms) {
 		// The cluster is beyond doubt, so another machine with a wrong disk must not stop this coordinator.
-		replies = slices.DeleteFunc(replies, func(r reply) bool { return r.Stamp.Cluster != last.Cluster })
+		replies = slices.DeleteFunc(replies, func(r reply) bool { return r.TopologyID.Cluster != last.Cluster })
 	}
 
 	// If the sources belong to several clusters, any choice could send this coordinator's writes to the wrong one.
@@ -129,7 +129,7 @@ func (l *leads) findUpgraded(ctx context.Context, old *coord.Topology) (coord.To
 	r := round{replies: l.copies.readNodes(ctx, old.Nodes, onlyTopology, func(reply) {})}
 	newest := old
 	for _, reply := range r.replies {
-		if reply.topology != nil && reply.Stamp.After(newest.Stamp()) {
+		if reply.topology != nil && reply.TopologyID.After(newest.ID()) {
 			newest = reply.topology
 		}
 	}

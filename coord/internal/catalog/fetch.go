@@ -38,7 +38,7 @@ func (f *follower) learn(ctx context.Context, polled *reply) bool {
 
 	ctx, cancel := context.WithTimeout(ctx, decisive.majority)
 	defer cancel()
-	o := offer{copies: f.copies, stamp: polled.Stamp}
+	o := offer{copies: f.copies, topologyID: polled.TopologyID}
 	for _, checksum := range included {
 		r := reply{node: polled.node}
 		if o.send(ctx, &r, coord.CatalogRequest{ChangedSince: &checksum, Limit: 1}) != nil {

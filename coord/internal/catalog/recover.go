@@ -48,8 +48,8 @@ func (c *Catalog) recoverOnce(ctx context.Context, nodes []coord.StorageNode, pl
 		return coord.Recovery{}, err
 	}
 
-	found := k.known.topology.Stamp()
-	old := stored.topology.Stamp()
+	found := k.known.topology.ID()
+	old := stored.topology.ID()
 	newest := &k.known.topology
 	if old.After(found) {
 		newest = &stored.topology
@@ -115,7 +115,7 @@ func (l *leads) completeMove(from, to *coord.Topology, named []coord.StorageNode
 
 // takeOver gives k a topology that names the metadata store, above every epoch of that store and of the members.
 func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, epoch uint64, plan bool) error {
-	for step := 0; !plan && step < maxSteps && k.consulted != k.known.topology.Stamp(); step++ {
+	for step := 0; !plan && step < maxSteps && k.consulted != k.known.topology.ID(); step++ {
 		// The named nodes may lag. The store is left out, because a fenced store's topology must not reach the nodes.
 		named := k.reached
 		if err := c.consult(ctx, decisive, k, new(state)); err != nil {
@@ -151,10 +151,10 @@ func (c *copies) survey(ctx context.Context, nodes []coord.StorageNode) (k compa
 			continue // The node's disk may be new, and may have joined the empty store.
 		}
 		topologies = append(topologies, r.topology)
-		if r.Stamp.Cluster != topologies[0].Cluster {
+		if r.TopologyID.Cluster != topologies[0].Cluster {
 			return k, 0, fmt.Errorf(
 				"%w: the node at %s belongs to cluster %s, others to cluster %s; name the nodes of one cluster",
-				coord.ErrInvalidRequest, r.node.Address(), r.Stamp.Cluster, topologies[0].Cluster)
+				coord.ErrInvalidRequest, r.node.Address(), r.TopologyID.Cluster, topologies[0].Cluster)
 		}
 		epoch = max(epoch, r.Epoch)
 		k.known.learnAll(r.tenants)

@@ -67,7 +67,7 @@ func (c *copies) exchange(ctx context.Context, s scope, stored state, p timeouts
 	}
 	o := offer{
 		copies: c, scope: s, state: &stored, narrow: !s.coversAll(),
-		stamp: stored.topology.Stamp(), encoded: encoded, checksum: stored.checksum(),
+		topologyID: stored.topology.ID(), encoded: encoded, checksum: stored.checksum(),
 	}
 
 	// Once a majority has responded, the other nodes get only a short time, so that a silent node does not delay every
@@ -170,13 +170,13 @@ func (r *round) unrecorded(records map[string]coord.TenantRecord) (keyspaces []s
 
 // offer is the metadata store's topology and tenant records, encoded once to be sent to many nodes.
 type offer struct {
-	copies   *copies
-	scope    scope
-	state    *state
-	stamp    coord.TopologyStamp
-	encoded  []byte
-	checksum uint64
-	narrow   bool // narrow is set if the replies need not name the keyspaces without a record.
+	copies     *copies
+	scope      scope
+	state      *state
+	topologyID coord.TopologyID
+	encoded    []byte
+	checksum   uint64
+	narrow     bool // narrow is set if the replies need not name the keyspaces without a record.
 }
 
 type caller = func(context.Context, coord.StorageNode, coord.CatalogRequest) (coord.CatalogResponse, error)
@@ -193,7 +193,7 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 
 	// A former store may change tenants until the node has the new epoch,
 	// so the node's records are read again afterwards.
-	again := r.Stamp.Epoch < o.stamp.Epoch && o.scope != onlyTopology
+	again := r.TopologyID.Epoch < o.topologyID.Epoch && o.scope != onlyTopology
 	var lacking []coord.TenantRecord
 	for id, record := range o.state.tenants {
 		if held := r.tenants[id]; held.Conflicts(record) {
@@ -203,7 +203,7 @@ func (o *offer) make(ctx context.Context, r *reply) error {
 		}
 	}
 
-	for behind := o.stamp.After(r.Stamp); behind || len(lacking) > 0; behind = false {
+	for behind := o.topologyID.After(r.TopologyID); behind || len(lacking) > 0; behind = false {
 		n := min(len(lacking), coord.MaxCatalogPage)
 		req := coord.CatalogRequest{Tenants: lacking[:n]}
 		lacking = lacking[n:]
@@ -248,7 +248,7 @@ func (o *offer) read(ctx context.Context, r *reply) (err error) {
 func (o *offer) send(ctx context.Context, r *reply, req coord.CatalogRequest) error {
 	req.NodeID = r.node.ID
 	req.UUID = r.node.UUID
-	req.Stamp = o.stamp
+	req.TopologyID = o.topologyID
 	if o.narrow {
 		req.Limit = 1 // This limit spares the node a search of all its keyspaces.
 	}
@@ -256,8 +256,8 @@ func (o *offer) send(ctx context.Context, r *reply, req coord.CatalogRequest) er
 	if err != nil {
 		return err
 	}
-	if resp.Stamp.Foreign(o.stamp) {
-		return topology.ForeignNodeError(r.node, resp.Stamp.Cluster)
+	if resp.TopologyID.Foreign(o.topologyID) {
+		return topology.ForeignNodeError(r.node, resp.TopologyID.Cluster)
 	}
 	if len(resp.Topology) > 0 {
 		t, err := coord.DecodeTopology(resp.Topology)

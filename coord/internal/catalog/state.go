@@ -63,7 +63,7 @@ func (s *state) beyond(other *state) []coord.TenantRecord {
 
 // ahead reports whether s has a newer topology or tenant record than other.
 func (s *state) ahead(other *state) bool {
-	return s.topology.Stamp().After(other.topology.Stamp()) || len(s.beyond(other)) > 0
+	return s.topology.ID().After(other.topology.ID()) || len(s.beyond(other)) > 0
 }
 
 // lister returns up to limit tenant records whose ids are at least from, sorted by id.
@@ -124,7 +124,7 @@ func (s *state) learnAll(records map[string]coord.TenantRecord) {
 // merge takes over whatever is newer in the other state.
 func (s *state) merge(other *state) {
 	s.learnAll(other.tenants)
-	if other.topology.Stamp().After(s.topology.Stamp()) {
+	if other.topology.ID().After(s.topology.ID()) {
 		s.topology = other.topology
 	}
 }

@@ -72,7 +72,7 @@ func (s *summaryPoll) unchanged(ctx context.Context, t *coord.Topology) bool {
 	spare := len(unasked) - need
 	ask(need)
 
-	stamp := t.Stamp()
+	id := t.ID()
 	for need > 0 && spare >= 0 {
 		select {
 		case r := <-replies:
@@ -81,7 +81,7 @@ func (s *summaryPoll) unchanged(ctx context.Context, t *coord.Topology) bool {
 			case r.err != nil:
 				spare--
 				ask(min(1, len(unasked)))
-			case r.UUID == r.node.UUID && r.Stamp == stamp && s.memory.equals(r.Checksum):
+			case r.UUID == r.node.UUID && r.TopologyID == id && s.memory.equals(r.Checksum):
 				need--
 			default:
 				return false

@@ -13,7 +13,7 @@ import (
 
 // Topology reads the topology from the store. The result is never older than an earlier result.
 func (c *Catalog) Topology(ctx context.Context) (coord.Topology, error) {
-	seen, offered := c.memory.stamps()
+	seen, offered := c.memory.topologyIDs()
 	t, err := c.fence.Topology(ctx)
 	if err != nil {
 		return t, err
@@ -23,7 +23,7 @@ func (c *Catalog) Topology(ctx context.Context) (coord.Topology, error) {
 
 // NewerTopology is like Topology, but reports false unless the store has a newer version than the given version.
 func (c *Catalog) NewerTopology(ctx context.Context, version uint64) (coord.Topology, bool, error) {
-	seen, offered := c.memory.stamps()
+	seen, offered := c.memory.topologyIDs()
 	t, newer, err := c.fence.NewerTopology(ctx, version)
 	if err == nil && newer {
 		t, err = c.admit(ctx, t, seen, offered)
@@ -31,28 +31,28 @@ func (c *Catalog) NewerTopology(ctx context.Context, version uint64) (coord.Topo
 	return t, newer && err == nil, err
 }
 
-func (m *memory) stamps() (seen, offered coord.TopologyStamp) {
+func (m *memory) topologyIDs() (seen, offered coord.TopologyID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.seen.topology.Stamp(), m.offered
+	return m.seen.topology.ID(), m.offered
 }
 
 // remember stores t if t is newer than the remembered topology.
 func (m *memory) remember(t *coord.Topology) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if t.Stamp().After(m.seen.topology.Stamp()) {
+	if t.ID().After(m.seen.topology.ID()) {
 		m.seen.topology = *t
 	}
 }
 
 // admit returns t, which was read from the metadata store, or a newer topology, but only after sending the topology's
-// epoch to the storage nodes. seen and offered are the results of memory.stamps from before t was read.
+// epoch to the storage nodes. seen and offered are the results of memory.topologyIDs from before t was read.
 func (c *Catalog) admit(
-	ctx context.Context, t coord.Topology, seen, offered coord.TopologyStamp,
+	ctx context.Context, t coord.Topology, seen, offered coord.TopologyID,
 ) (coord.Topology, error) {
-	stamp := t.Stamp()
-	if (stamp == seen || stamp.After(seen)) && stamp.Epoch == offered.Epoch && stamp.Ring == offered.Ring {
+	id := t.ID()
+	if (id == seen || id.After(seen)) && id.Epoch == offered.Epoch && id.Ring == offered.Ring {
 		c.memory.remember(&t)
 		return t, nil
 	}
@@ -193,8 +193,8 @@ func (c *Catalog) replicate(ctx context.Context, s scope, p timeouts) error {
 func (c *Catalog) AskNodes(ctx context.Context, nodes []coord.StorageNode, epoch uint64) (coord.Topology, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	seen, _ := c.memory.stamps()
-	o := offer{copies: c.copies, stamp: coord.TopologyStamp{Cluster: seen.Cluster}}
+	seen, _ := c.memory.topologyIDs()
+	o := offer{copies: c.copies, topologyID: coord.TopologyID{Cluster: seen.Cluster}}
 	replies := fanOut(ctx, nodes, o.read)
 	var found *coord.Topology
 	failure := fmt.Errorf("no storage node has sent the topology of epoch %d", epoch)

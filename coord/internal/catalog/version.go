@@ -60,10 +60,10 @@ func (c *copies) call(
 	ctx context.Context, n coord.StorageNode, req coord.CatalogRequest,
 ) (coord.CatalogResponse, error) {
 	resp, err := c.send(ctx, n, req)
-	if err != nil || resp.Stamp.Foreign(req.Stamp) {
+	if err != nil || resp.TopologyID.Foreign(req.TopologyID) {
 		return resp, err
 	}
-	if err = c.guard.tooNew(resp.Epoch); err != nil && req.Stamp.Cluster != "" && resp.Stamp.Cluster != "" {
+	if err = c.guard.tooNew(resp.Epoch); err != nil && req.TopologyID.Cluster != "" && resp.TopologyID.Cluster != "" {
 		err = c.guard.note(err)
 	}
 	return resp, err

@@ -16,7 +16,7 @@ func (v *View) DropAll(ctx context.Context, p *Peer, items []coord.ScanItem) err
 		for i, item := range window {
 			calls[i] = v.Call(p, coord.CallDrop, item.Position)
 			calls[i].Version.Head = item.Head
-			p.NodeClock().Stamp(&calls[i])
+			p.NodeClock().Date(&calls[i])
 			group.Start(p.Replica, &calls[i])
 		}
 		group.Wait()

@@ -37,7 +37,7 @@ type Identity struct {
 	held  coord.Identity
 }
 
-// versionWriter returns the id with which this coordinator stamps its writes. A metadata store that is restored
+// versionWriter returns the id that this coordinator puts into its versions. A metadata store that is restored
 // from a backup repeats incarnation numbers, so versionWriter appends 32 random bits to the incarnation.
 func versionWriter(w coord.Writer) coord.Writer {
 	w.Incarnation = w.Incarnation<<32 | uint64(rand.Uint32())

@@ -331,8 +331,8 @@ const changesTimeout = 5 * time.Second
 // ChangesPage is the maximum number of changes or keys that a watch reads at a time.
 const ChangesPage = 1000
 
-// Stamp dates a call that changes data, so that the node can reject the call if it arrives too late.
-func (c NodeClock) Stamp(call *coord.Call) {
+// Date puts the clock into a call that changes data, so that the node can reject the call if it arrives too late.
+func (c NodeClock) Date(call *coord.Call) {
 	call.Incarnation = c.Incarnation
 	call.NodeClock = c.Clock
 }

@@ -64,9 +64,9 @@ func (c *Cluster) applyTopology(t coord.Topology) error {
 	// Topologies arrive from the store and from the nodes, in any order. An older one would bring back replicas that no
 	// longer have their keys.
 	old := c.View()
-	stamp := t.Stamp()
-	was := old.Topology.Stamp()
-	if old.Peers != nil && !stamp.After(was) && !(stamp.Foreign(was) && t.Version > was.Version) {
+	is := t.ID()
+	was := old.Topology.ID()
+	if old.Peers != nil && !is.After(was) && !(is.Foreign(was) && t.Version > was.Version) {
 		return nil
 	}
 

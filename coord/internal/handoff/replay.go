@@ -85,7 +85,7 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 			call.Intent = intent
 			call.Version = hint.Version
 			call.Deadline = deadline
-			p.NodeClock().Stamp(call)
+			p.NodeClock().Date(call)
 			owners[i] = append(owners[i], call)
 
 			// This process may have been paused since reading the hint, and a tombstone that replaced the hint's

@@ -346,8 +346,8 @@ func (o *operation) buildCall(fx *protocol.Effects, send protocol.Send, now prot
 
 	mutates := fx.FillCall(&out.Call, o.machine, send)
 	if mutates {
-		// The stamp lets the node reject a call that arrives so late that it could bring back a deleted key.
-		o.route.clocks[send.Target].Stamp(&out.Call)
+		// The date lets the node reject a call that arrives so late that it could bring back a deleted key.
+		o.route.clocks[send.Target].Date(&out.Call)
 		if send.Phase == protocol.PhasePropose {
 			o.chargeProposal(&out.Version)
 		}

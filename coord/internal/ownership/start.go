@@ -30,7 +30,7 @@ func (c *Checker) MayStart(ctx context.Context, last *coord.Topology, disk Disk)
 	if err := c.Supports.CheckEpoch(stored.Epoch); err != nil {
 		return fmt.Errorf("open the metadata store: %w", err)
 	}
-	if last.Stamp().Foreign(stored.Stamp()) {
+	if last.ID().Foreign(stored.ID()) {
 		for _, at := range c.responding(ctx, last.Nodes) {
 			if at.Cluster == last.Cluster {
 				return refuseStore(last.Cluster, &stored)
@@ -44,7 +44,7 @@ func (c *Checker) MayStart(ctx context.Context, last *coord.Topology, disk Disk)
 	if err != nil {
 		return fmt.Errorf("read the disk of the storage node: %w", err)
 	}
-	if held.Stamp().Foreign(stored.Stamp()) {
+	if held.ID().Foreign(stored.ID()) {
 		return refuseStore(held.Cluster, &stored)
 	}
 	return c.checkNode(ctx, own, &held, &stored)
@@ -81,7 +81,7 @@ func (c *Checker) read(ctx context.Context, disk Disk) (own coord.StorageNode, h
 // checkNode checks a starting node against the topologies on its disk and in the store, which may both be zero.
 func (c *Checker) checkNode(ctx context.Context, own coord.StorageNode, held, stored *coord.Topology) error {
 	t := stored
-	if held.Cluster != "" && held.Stamp().After(stored.Stamp()) {
+	if held.Cluster != "" && held.ID().After(stored.ID()) {
 		t = held
 	}
 	addresses := []coord.StorageNode{own}

@@ -29,7 +29,7 @@ func (r *Read) repairStale(fx *Effects) {
 
 // repair sends the highest version found to replica i.
 func (r *Read) repair(i int, fx *Effects) {
-	// A response to a prepare renews the stamp of later calls (coord.Call.NodeClock). With that, a version from long
+	// A response to a prepare renews the date of later calls (coord.Call.NodeClock). With that, a version from long
 	// before would pass for a recent one, and could bring back a key whose tombstone is gone.
 	if r.proposer != nil {
 		return

@@ -72,7 +72,7 @@ func TestReadWithCallsInFlightDoesNotBeginAgain(t *testing.T) {
 	}
 }
 
-// The prepares have renewed the stamps, so a node could not tell how old the repaired version is.
+// The prepares have renewed the dates of the calls, so a node could not tell how old the repaired version is.
 func TestReadThatHasTakenABallotRepairsNothingAfterwards(t *testing.T) {
 	r := startDrivenRead()
 	r.Wake(r.WakeAt(), &r.fx) // it asks the third replica, too

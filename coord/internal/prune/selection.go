@@ -50,7 +50,7 @@ func (w *walk) announceDeletion(ctx context.Context, keyspace string) error {
 	}
 
 	_, err = cluster.Ask(ctx, w.view, w.peer, coord.CatalogRequest{
-		NodeID: w.peer.Node.ID, UUID: w.peer.Node.UUID, Stamp: w.owners.stamp,
+		NodeID: w.peer.Node.ID, UUID: w.peer.Node.UUID, TopologyID: w.owners.topologyID,
 		Tenants: []coord.TenantRecord{record}, From: record.ID, Limit: 1,
 	})
 	return err
@@ -59,8 +59,8 @@ func (w *walk) announceDeletion(ctx context.Context, keyspace string) error {
 // ownership tells which tokens the nodes of one topology do not own. It computes each result once for all tenants.
 // ownership is safe for concurrent use.
 type ownership struct {
-	view  *cluster.View
-	stamp coord.TopologyStamp
+	view       *cluster.View
+	topologyID coord.TopologyID
 
 	mu     sync.Mutex
 	ranges map[int][]cluster.ReplicaRange // ranges is indexed by the replication factor.
@@ -75,7 +75,8 @@ type replica struct {
 
 func newOwnership(v *cluster.View) *ownership {
 	return &ownership{
-		view: v, stamp: v.Topology.Stamp(), ranges: map[int][]cluster.ReplicaRange{}, spans: map[replica][]ring.Span{},
+		view: v, topologyID: v.Topology.ID(),
+		ranges: map[int][]cluster.ReplicaRange{}, spans: map[replica][]ring.Span{},
 	}
 }
 

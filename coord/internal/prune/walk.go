@@ -141,7 +141,7 @@ func (w *walk) step(ctx context.Context) (coord.PruneResponse, error) {
 }
 
 func (w *walk) send(ctx context.Context, req coord.PruneRequest) (coord.PruneResponse, error) {
-	req.Topology = w.owners.stamp
+	req.Topology = w.owners.topologyID
 	ctx, cancel := context.WithTimeout(ctx, cluster.BackgroundTimeout)
 	defer cancel()
 	// AskEnough remembers a silent node as lagging, so that other background work does not wait for it.

@@ -44,7 +44,7 @@ var plantedBugs = []plantedBug{
 	{mutant.RespondBeforeWriteBack, ""},
 	{mutant.NoWriteBack, ""},
 	{mutant.HigherIsHolder, "minorities"},
-	{mutant.RepairRestamped, ""},
+	{mutant.RepairNewTimestamp, ""},
 	{mutant.RepairAsWrite, "brokenClocks"},
 	{mutant.AssignAfterSend, ""},
 	{mutant.NoAssignment, ""},

@@ -54,7 +54,7 @@ func TestAnEpochDrainsFromItsBeginningToItsEnd(t *testing.T) {
 	if err := checkStepTo(&draining, ended); !errors.Is(err, coord.ErrInvariant) {
 		t.Errorf("a drain ends within its epoch: %v", err)
 	}
-	if !ended.Stamp().Conflicts(draining.Stamp()) {
+	if !ended.ID().Conflicts(draining.ID()) {
 		t.Error("topologies of one epoch do not conflict, although only one drains")
 	}
 }

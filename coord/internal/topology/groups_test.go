@@ -192,12 +192,12 @@ func TestUpgradeFormsNoGroups(t *testing.T) {
 	}
 }
 
-// A metadata store that went back in time may issue an epoch twice. The stamp must then tell the rings apart.
+// A metadata store that went back in time may issue an epoch twice. The topology's id must then tell the rings apart.
 func TestGroupsDecideQuorums(t *testing.T) {
 	one := clusterOf("1:a,b,c 2:d")
 	other := NextVersion(&one)
 	other.Node("c").Group = "group-2"
-	if one.Stamp().Ring == other.Stamp().Ring {
+	if one.ID().Ring == other.ID().Ring {
 		t.Error("topologies with different groups have the same hash")
 	}
 	if err := CheckStep(&one, &coord.TopologyStep{Next: other}); !errors.Is(err, coord.ErrInvariant) {

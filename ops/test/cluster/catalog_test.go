@@ -194,7 +194,7 @@ func TestCatalog_DivergedCatalogRejectsChanges(t *testing.T) {
 				ring.Nodes[0].VirtualNodes += i
 				encoded, err := ring.Encode()
 				c.Must(err)
-				_, err = n.Store().Catalog(c.Context(), coord.CatalogRequest{Stamp: ring.Stamp(), Topology: encoded})
+				_, err = n.Store().Catalog(c.Context(), coord.CatalogRequest{TopologyID: ring.ID(), Topology: encoded})
 				c.Must(err)
 			}
 		})
@@ -403,7 +403,7 @@ func startsFromTheNodes(reach cluster.Reach, seeded bool) scenario {
 		expect(c, "epoch", e.Cluster.View().Topology.Epoch, c.Topology().Epoch)
 		held, err := n1.Store().Catalog(c.Context(), coord.CatalogRequest{})
 		c.Must(err)
-		expect(c, "epoch that was written back", held.Stamp.Epoch, c.Topology().Epoch)
+		expect(c, "epoch that was written back", held.TopologyID.Epoch, c.Topology().Epoch)
 		expect(c, "a new tenant", getFrom(c, "shop"), "v")
 		expect(c, "a deleted tenant is gone", strings.Contains(getFrom(c, "deleted"), "tenant not found"), true)
 		stored, err := c.Metadata.Tenants(c.Context(), "", 10)
@@ -462,7 +462,7 @@ func TestCatalog_StartResolvesNoDisagreement(t *testing.T) {
 			encoded, err := other.Encode()
 			c.Must(err)
 			_, err = c.NewNode().Store().Catalog(c.Context(),
-				coord.CatalogRequest{Stamp: other.Stamp(), Topology: encoded})
+				coord.CatalogRequest{TopologyID: other.ID(), Topology: encoded})
 			c.Must(err)
 			c.Coordinators[0].Metadata.Set(cluster.Rejected)
 			err = c.Coordinators[0].RestartInOutage(c.Nodes()...)

@@ -99,7 +99,7 @@ func TestCatalog_RuleOfTheAcknowledgedCreationWins(t *testing.T) {
 			lost.UpdatedAt = lost.UpdatedAt.Add(time.Hour)
 			topology := c.Topology()
 			_, err = c.Node("n1").Store().Catalog(c.Context(),
-				coord.CatalogRequest{Stamp: topology.Stamp(), Tenants: []coord.TenantRecord{lost.Record()}})
+				coord.CatalogRequest{TopologyID: topology.ID(), Tenants: []coord.TenantRecord{lost.Record()}})
 			c.Must(err)
 			c.Node("n1").Crash()
 			c.RevertMetadata(before)

@@ -310,10 +310,13 @@ func (r tapped) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) 
 	case coord.CatalogSummaryRequest:
 		if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {
 			response := last.(coord.CatalogResponse)
-			return coord.CatalogSummary{UUID: response.UUID, Stamp: response.Stamp, Checksum: response.Checksum}, nil
+			return coord.CatalogSummary{
+				UUID: response.UUID, TopologyID: response.TopologyID, Checksum: response.Checksum,
+			}, nil
 		}
 		s, err := coord.Ask(ctx, r.Replica, h, req)
-		r.tap.catalogs.Store(r.Replica, coord.CatalogResponse{UUID: s.UUID, Stamp: s.Stamp, Checksum: s.Checksum})
+		r.tap.catalogs.Store(r.Replica,
+			coord.CatalogResponse{UUID: s.UUID, TopologyID: s.TopologyID, Checksum: s.Checksum})
 		return s, err
 	case coord.CatalogRequest:
 		if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {

@@ -219,7 +219,7 @@ func TestCatalog_RecoverChoosesAmongNodesThatDisagree(t *testing.T) {
 				ring.Nodes[0].VirtualNodes += i
 				encoded, err := ring.Encode()
 				w.Must(err)
-				_, err = n.Store().Catalog(w.Context(), coord.CatalogRequest{Stamp: ring.Stamp(), Topology: encoded})
+				_, err = n.Store().Catalog(w.Context(), coord.CatalogRequest{TopologyID: ring.ID(), Topology: encoded})
 				w.Must(err)
 			}
 			w.loseStore()

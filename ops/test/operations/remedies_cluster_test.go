@@ -378,7 +378,7 @@ var clusterStories = []story[*site]{
 				t.Nodes[0].VirtualNodes += i
 				encoded, err := t.Encode()
 				s.Must(err)
-				_, err = n.Store().Catalog(s.Context(), coord.CatalogRequest{Stamp: t.Stamp(), Topology: encoded})
+				_, err = n.Store().Catalog(s.Context(), coord.CatalogRequest{TopologyID: t.ID(), Topology: encoded})
 				s.Must(err)
 			}
 		})

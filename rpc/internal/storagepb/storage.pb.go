@@ -3877,7 +3877,7 @@ func (x *SpanChecksums) GetDiskBytes() []int64 {
 	return nil
 }
 
-// TopologyStamp identifies a topology.
+// TopologyStamp identifies a topology. It is a coord.TopologyID.
 type TopologyStamp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`

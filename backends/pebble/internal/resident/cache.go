@@ -81,12 +81,12 @@ func (c *Cache) lock(key []byte) (*shard, uint32) {
 	return s, uint32(hash)
 }
 
-// Stamp counts the writes to a cache shard, so that Fill can reject a database read that a write has overtaken.
-type Stamp uint64
+// WriteCount counts the writes to a cache shard, so that Fill can reject a database read that a write has overtaken.
+type WriteCount uint64
 
 // Get passes the record of a key to the callback, if the cache knows the key. The record is valid only during the
-// callback, which must not use the cache. After a miss, the caller passes the returned stamp to Fill.
-func (c *Cache) Get(key []byte, read func(Record)) Stamp {
+// callback, which must not use the cache. After a miss, the caller passes the returned count to Fill.
+func (c *Cache) Get(key []byte, read func(Record)) WriteCount {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
 	if _, found := s.find(key, hash); found != nil {
@@ -95,15 +95,15 @@ func (c *Cache) Get(key []byte, read func(Record)) Stamp {
 	} else if !s.lacks.includes(s.rank(key)) {
 		read(Record{})
 	}
-	return s.stamp
+	return s.writes
 }
 
 // Fill caches a record that was read from the database after a miss, unless the key's shard has had a Commit since the
-// miss. stamp is the result of the Get that missed.
-func (c *Cache) Fill(key []byte, r Record, stamp Stamp) {
+// miss. writes is the result of the Get that missed.
+func (c *Cache) Fill(key []byte, r Record, writes WriteCount) {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
-	if s.stamp == stamp {
+	if s.writes == writes {
 		s.put(key, hash, r)
 	}
 }
@@ -112,7 +112,7 @@ func (c *Cache) Fill(key []byte, r Record, stamp Stamp) {
 func (c *Cache) Commit(key []byte, r Record) {
 	s, hash := c.lock(key)
 	defer s.mu.Unlock()
-	s.stamp++
+	s.writes++
 	s.put(key, hash, r)
 }
 
@@ -129,7 +129,7 @@ func (c *Cache) each(f func(*shard)) {
 // Reset forgets all records and cancels a Load in progress. empty says that the database has no keys.
 func (c *Cache) Reset(empty bool) {
 	c.each(func(s *shard) {
-		s.stamp++
+		s.writes++
 		s.cells = nil
 		s.slots = nil
 		s.keys = 0

@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-func get(c *Cache, key string) (r Record, known bool, stamp Stamp) {
-	stamp = c.Get([]byte(key), func(found Record) {
+func get(c *Cache, key string) (r Record, known bool, writes WriteCount) {
+	writes = c.Get([]byte(key), func(found Record) {
 		r = Record{bytes.Clone(found.Head), bytes.Clone(found.Value)}
 		known = true
 	})
-	return r, known, stamp
+	return r, known, writes
 }
 
 func noGuests([]byte) Rank { return 0 }
@@ -66,13 +66,13 @@ func exercise(seed uint64) error {
 			fills = fills[1:]
 		default:
 			want := database[key]
-			got, known, stamp := get(c, key)
+			got, known, writes := get(c, key)
 			if known &&
 				(!bytes.Equal(got.Head, want.Head) || (len(got.Value) > 0 && !bytes.Equal(got.Value, want.Value))) {
 				return fmt.Errorf("step %d: %s has head %.40q, want %.40q", step, key, got.Head, want.Head)
 			}
 			if len(fills) < 4 {
-				fills = append(fills, func() { c.Fill([]byte(key), want, stamp) })
+				fills = append(fills, func() { c.Fill([]byte(key), want, writes) })
 			}
 		}
 		if held := c.Stats().Bytes; held > limit+limit/64 {

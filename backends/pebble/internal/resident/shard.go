@@ -19,7 +19,7 @@ type shard struct {
 	key     []byte // key is a reusable buffer.
 	slots   []slot
 	keys    int // keys is the number of used slots.
-	stamp   Stamp
+	writes  WriteCount
 	load    uint64   // load identifies the Load that is filling the shard, or is 0.
 	lacks   uncached // Outside lacks, a key that the shard does not hold is absent from the database.
 	evicted uncached // evicted covers the keys that the shard has lost since the last Load began.

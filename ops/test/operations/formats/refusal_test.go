@@ -141,7 +141,7 @@ func (s *stores) upgrade(t *testing.T) {
 	next.Store = cmp.Or(next.Store, "upgraded")
 	must.Succeed(t, metadata.SetTopology(t.Context(), coord.TopologyStep{Next: next}))
 
-	offer := coord.CatalogRequest{Stamp: next.Stamp(), Topology: must.Value(next.Encode())(t)}
+	offer := coord.CatalogRequest{TopologyID: next.ID(), Topology: must.Value(next.Encode())(t)}
 	for _, id := range nodeIDs() {
 		node := must.Value(pebble.OpenNode(pebble.NodeOptions{
 			ID: id, Dir: s.path(id), MinFreeBytes: 1,

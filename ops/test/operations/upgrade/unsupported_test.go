@@ -23,12 +23,12 @@ func (c mixed) onlyLaterBuild() *cluster.Coordinator {
 	return c.Coordinators[0]
 }
 
-// stamps identifies the topology and the epoch of each node.
-func (c mixed) stamps() (all [3]coord.TopologyStamp) {
+// topologyIDs identifies the topology and the epoch of each node.
+func (c mixed) topologyIDs() (all [3]coord.TopologyID) {
 	for i, n := range c.Nodes() {
 		held, err := n.Store().Catalog(c.Context(), coord.CatalogRequest{})
 		c.Must(err)
-		all[i] = held.Stamp
+		all[i] = held.TopologyID
 		all[i].Epoch = held.Epoch
 	}
 	return all
@@ -76,13 +76,13 @@ func TestAClusterThatIsTooOldIsRefusedAndUnchanged(t *testing.T) {
 				time.Sleep(time.Minute)
 				co := c.onlyLaterBuild()
 				n3.Revert(lagging)
-				before := c.stamps()
+				before := c.topologyIDs()
 				if before[2] == before[0] {
 					c.Fatalf("n3 does not lag")
 				}
 
 				c.wantError(meet(c, co), coord.ErrClusterVersion, advice)
-				if after := c.stamps(); after != before {
+				if after := c.topologyIDs(); after != before {
 					c.Errorf("the nodes had %v, and have %v", before, after)
 				}
 			})

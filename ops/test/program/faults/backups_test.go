@@ -57,8 +57,8 @@ func (j *backupJob) finished() (all []backup) {
 		if json.Unmarshal([]byte(line), &b) != nil || b.File == "" {
 			continue
 		}
-		stamp, _, _ := strings.Cut(filepath.Base(b.File), "-")
-		b.began = must.Value(time.Parse("20060102T150405Z", stamp))(j.T)
+		timestamp, _, _ := strings.Cut(filepath.Base(b.File), "-")
+		b.began = must.Value(time.Parse("20060102T150405Z", timestamp))(j.T)
 		if time.Until(b.began) > time.Hour { // The job has asked a coordinator with the fault "clock".
 			b.began = b.began.Add(-2 * time.Hour)
 		}

@@ -41,7 +41,7 @@ const (
 	RespondBeforeWriteBack Bug = "a read responds before its write-back"
 	NoWriteBack            Bug = "a read writes nothing back"
 	HigherIsHolder         Bug = "a read counts a replica with a higher version as a holder"
-	RepairRestamped        Bug = "a repair gives the version a new timestamp"
+	RepairNewTimestamp     Bug = "a repair gives the version a new timestamp"
 	RepairAsWrite          Bug = "a repair may be rejected for its timestamp"
 	WriteBackUnhedged      Bug = "a write-back asks no further replica if one is silent"
 	AwaitsSilentNodes      Bug = "a call to all nodes waits for the silent ones, although enough have responded"
