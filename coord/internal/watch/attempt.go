@@ -27,29 +27,57 @@ type attempt struct {
 	aged  time.Time // aged is when rest has last called follower.ageSent.
 }
 
-// step runs a step of the watch with a permit, and releases the permit at the end of the watch's batch.
+// step runs one step of the watch, while the tenant holds a permit.
+//
+// A batch of keys usually takes several steps. The first takes the keys from the nodes' change logs or from the
+// listing, and starts to read them. The later steps only send the keys whose reads have ended (see watch.step).
 func (a *attempt) step(ctx context.Context) error {
-	w := a.watch
 	if err := a.wake(ctx); err != nil {
 		return err
 	}
 
-	readsLogs := w.follower.drained()
-	if err := w.step(ctx); err != nil {
+	continuesBatch := a.inBatch()
+	if err := a.watch.step(ctx); err != nil {
 		return err
 	}
-	if w.follower.drained() {
-		a.permit.batches++
-		goesOn := w.listsAtOnce() && a.permit.batches < listedPerPermit
-		if !goesOn {
-			a.rest()
-		}
-		// The signals for changes that have arrived during the batch are used up.
-		if goesOn || !readsLogs {
-			w.signal()
-		}
+
+	// The tenant keeps its permit until the batch is sent, because the permits bound the values in memory.
+	if !a.inBatch() {
+		a.endBatch(continuesBatch)
 	}
 
+	return a.reportSilence()
+}
+
+// inBatch reports whether the watch has keys left to read and send. Keys whose reads have failed do not count, or an
+// outage would let the tenant keep its permit.
+func (a *attempt) inBatch() bool { return !a.watch.follower.drained() }
+
+// endBatch decides what follows a step that has left no keys to send. skippedLogs says that this step has only
+// continued a batch, and so has not looked at the change logs.
+func (a *attempt) endBatch(skippedLogs bool) {
+	w := a.watch
+	a.permit.batches++
+
+	// A listing keeps its permit for many pages, because a broken connection voids every unfinished listing.
+	// No change needs to arrive for the next page, so the watch wakes itself.
+	if w.listsAtOnce() && a.permit.batches < listedPerPermit {
+		w.signal()
+		return
+	}
+
+	a.rest()
+
+	// A change that arrived during the batch has woken the watch for a step that skipped the logs. Nothing wakes the
+	// watch for that change again, so one more step must read the logs.
+	if skippedLogs {
+		w.signal()
+	}
+}
+
+// reportSilence sends errSilent if the watch has had no update for maxSilence, and again after each such period.
+// Otherwise the consumer could not tell a tenant without changes from one whose changes cannot be read.
+func (a *attempt) reportSilence() error {
 	if time.Since(a.heard) < maxSilence {
 		return nil
 	}
