@@ -4,8 +4,8 @@
 //
 // A Version is a value or a deletion of a key. Head.Compare orders the versions of a key totally, and every replica
 // keeps the highest version received. The stores are Replica (one storage node), Metadata (tenants, topology,
-// identities), Idempotency (requests that must take effect once) and Hints (versions that replicas have missed).
-// Package conformance tests every implementation of a store.
+// identities), Idempotency (requests that must take effect once) and BacklogStore (the ranges in which replicas have
+// missed writes). Package conformance tests every implementation of a store.
 //
 // # Terms
 //
