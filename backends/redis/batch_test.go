@@ -50,7 +50,7 @@ func TestConcurrentStepsShareRoundTrips(t *testing.T) {
 	if trips*4 > steps || read*4 > int(steps) {
 		t.Errorf("%d steps took %d round trips and %d reads, want at most a quarter", steps, trips, read)
 	}
-	if open := s.client.PoolStats().TotalConns; open > 2*singleSenders {
+	if open := driverOf(s).PoolStats().TotalConns; open > 2*singleSenders {
 		t.Errorf("%d connections are open", open)
 	}
 }

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"time"
 
-	driver "github.com/redis/go-redis/v9"
-
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
@@ -26,22 +24,16 @@ const (
 func (s *Store) Check(ctx context.Context) ([]string, error) {
 	var mu sync.Mutex
 	var all []string
-	err := s.eachPrimary(ctx, func(ctx context.Context, server driver.Cmdable, address string) error {
-		text, err := server.Info(ctx).Result()
-		if err != nil {
-			return fmt.Errorf("ask for INFO: %w", err)
-		}
-		config := server.ConfigGet(ctx, "appendfsync").Val() // Hosted servers reject CONFIG, which leaves this empty.
-		risks := s.risks(parseInfo(text), config["appendfsync"])
+	err := s.client.inspect(ctx, func(server settings) {
+		risks := s.risks(parseInfo(server.info), server.appendFsync)
 		mu.Lock()
 		defer mu.Unlock()
 		for _, risk := range risks {
-			if address != "" {
-				risk = address + ": " + risk
+			if server.address != "" {
+				risk = server.address + ": " + risk
 			}
 			all = append(all, "Redis "+risk)
 		}
-		return nil
 	})
 	if err != nil {
 		return nil, s.unavailable("check settings", err)

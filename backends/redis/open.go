@@ -10,9 +10,7 @@ import (
 	"sync"
 	"time"
 
-	driver "github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
-	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
@@ -115,7 +113,7 @@ func (o *Options) check() error {
 type Store struct {
 	opts   Options
 	where  string // where lists the server's addresses, for error messages.
-	client driver.UniversalClient
+	client client
 	count  counters
 
 	mu     sync.RWMutex // mu is read-locked to send on one of the queues, and locked by Close.
@@ -166,47 +164,11 @@ func Open(opts Options) (*Store, error) {
 	return s, nil
 }
 
-// newClient returns a client that does not retry, apart from following one redirection
-// in a cluster, and dialing a few times. After as many failed dials as PoolSize, the
-// client only dials once a second.
-func newClient(o *Options) driver.UniversalClient {
-	shared := driver.UniversalOptions{
-		Addrs: o.Addresses, MasterName: o.MasterName,
-		Username: o.Username, Password: o.Password.Reveal(), SentinelPassword: o.SentinelPassword.Reveal(),
-		DB: o.DB, Dialer: o.Dial,
-		DialTimeout: o.Timeout, ReadTimeout: o.Timeout, WriteTimeout: o.Timeout,
-		ContextTimeoutEnabled: true,
-		PoolTimeout:           o.Timeout,
-		PoolSize:              o.PoolSize, MinIdleConns: o.MinIdleConns, PipelinePoolSize: -1,
-		DialerRetries: 5, DialerRetryTimeout: dialPause, MaxRetries: -1, MaxRedirects: 1,
-		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-	}
-	if o.PasswordFile != "" {
-		shared.CredentialsProviderContext = func(context.Context) (string, string, error) {
-			password, err := secret.ReadFile(o.PasswordFile)
-			return o.Username, password.Reveal(), err
-		}
-	}
-	switch {
-	case o.cluster():
-		options := shared.Cluster()
-		options.MinRetryBackoff = -1
-		options.MaxRetryBackoff = -1
-		return driver.NewClusterClient(options)
-	case o.MasterName != "":
-		return driver.NewFailoverClient(shared.Failover())
-	}
-	return driver.NewClient(shared.Simple())
-}
-
 // Ping implements coord.Idempotency. In a cluster every primary must respond.
 func (s *Store) Ping(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Timeout)
 	defer cancel()
-	err := s.eachPrimary(ctx, func(ctx context.Context, server driver.Cmdable, _ string) error {
-		return server.Ping(ctx).Err()
-	})
-	if err != nil {
+	if err := s.client.ping(ctx); err != nil {
 		return s.unavailable("ping", err)
 	}
 	return nil
@@ -219,18 +181,6 @@ func (s *Store) TryConnection(ctx context.Context) error {
 	fresh.client = newClient(&fresh.opts)
 	defer fresh.client.Close()
 	return fresh.Ping(ctx)
-}
-
-// eachPrimary calls ask for each primary. In a cluster, the calls are concurrent and get the primary's address.
-func (s *Store) eachPrimary(
-	ctx context.Context, ask func(ctx context.Context, server driver.Cmdable, address string) error,
-) error {
-	if cluster, ok := s.client.(*driver.ClusterClient); ok {
-		return cluster.ForEachMaster(ctx, func(ctx context.Context, server *driver.Client) error {
-			return ask(ctx, server, server.Options().Addr)
-		})
-	}
-	return ask(ctx, s.client, "")
 }
 
 func (s *Store) unavailable(what string, err error) error {

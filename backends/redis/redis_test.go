@@ -38,6 +38,8 @@ func open(t testing.TB, opts Options) *Store {
 	return s
 }
 
+func driverOf(s *Store) driver.UniversalClient { return s.client.(driverClient).driver }
+
 func on(server *redistest.Server) Options { return Options{Addresses: []string{server.Addr()}} }
 
 func attempt(n int) coord.AttemptID       { return coord.AttemptID{byte(n), byte(n >> 8), 1} }
@@ -87,7 +89,7 @@ func advance(t *testing.T, opts Options, d time.Duration) {
 		}
 		return err
 	}
-	client := open(t, opts).client
+	client := driverOf(open(t, opts))
 	if cluster, ok := client.(*driver.ClusterClient); ok {
 		must.Succeed(t, cluster.ForEachMaster(t.Context(), shorten))
 	} else {

@@ -50,7 +50,6 @@ type step struct {
 
 	tries int
 	whole bool // whole is set if the script's source must be sent instead of the digest.
-	cmd   *driver.Cmd
 }
 
 // do runs a script for a record and returns the server's response.
@@ -202,7 +201,7 @@ func (st *step) timeLeft() time.Duration {
 // roundTrip sends script calls in one pipeline, and stores each response with its call.
 func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 	s.count.roundTrips.Add(1)
-	pipe := s.client.Pipeline()
+	commands := make([][]any, 0, len(steps)+1)
 	decides := false
 	for _, st := range steps {
 		st.args[0] = "evalsha"
@@ -211,18 +210,19 @@ func (s *Store) roundTrip(ctx context.Context, steps []*step) {
 			st.args[0] = "eval"
 			st.args[1] = st.script.source
 		}
-		st.cmd = pipe.Do(ctx, st.args...)
+		commands = append(commands, st.args)
 		decides = decides || st.script.decides
 	}
-	var wait *driver.Cmd
-	if decides && s.opts.WaitReplicas > 0 {
-		wait = pipe.Do(ctx, "wait", s.opts.WaitReplicas, milliseconds(s.replicaTimeout(ctx)))
+	waits := decides && s.opts.WaitReplicas > 0
+	if waits {
+		commands = append(commands, []any{"wait", s.opts.WaitReplicas, milliseconds(s.replicaTimeout(ctx))})
 	}
-	_, _ = pipe.Exec(ctx) // Each command reports a separate error.
-	for _, st := range steps {
-		st.reply, st.err = st.cmd.Result()
-		if wait != nil && st.err == nil && isAssigned(st.reply) {
-			st.err = s.replicated(wait)
+
+	responses := s.client.pipeline(ctx, commands)
+	for i, st := range steps {
+		st.reply, st.err = responses[i].Result()
+		if waits && st.err == nil && isAssigned(st.reply) {
+			st.err = s.replicated(responses[len(steps)])
 		}
 	}
 }
@@ -236,7 +236,7 @@ func (s *Store) replicaTimeout(ctx context.Context) time.Duration {
 	return left * 3 / 5
 }
 
-func (s *Store) replicated(wait *driver.Cmd) error {
+func (s *Store) replicated(wait response) error {
 	have, err := wait.Int()
 	switch {
 	case err != nil:

@@ -40,7 +40,7 @@ type RedisSource struct {
 // A key that changes meanwhile has the old or the new value, and the old or the new expiry. Keys that are
 // created meanwhile may be missing. ReadRedis disables the log of the Redis driver for the whole process.
 func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
-	options, err := source.options()
+	options, err := driverOptions(source)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,9 @@ func ReadRedis(ctx context.Context, source RedisSource, to RedisSink) error {
 	return nil
 }
 
-func (s *RedisSource) options() (*driver.Options, error) {
+// driverOptions returns how to connect to a source. As a method, it would make every user of RedisSource compile the
+// driver's client again.
+func driverOptions(s RedisSource) (*driver.Options, error) {
 	address := s.Location
 	if !strings.Contains(address, "://") {
 		address = "redis://" + address
