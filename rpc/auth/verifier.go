@@ -52,7 +52,14 @@ type Verifier struct {
 type state struct {
 	generation uint64       // generation rises with each change of the keys.
 	issuers    []issuerKeys // issuers has the order of Verifier.issuers.
-	good       *otter.Cache[[sha256.Size]byte, *Principal]
+	good       tokenCache
+}
+
+// tokenCache is what a Verifier uses of an otter.Cache. With a field of that generic type, every package that can
+// reach a Verifier would compile the whole cache again.
+type tokenCache interface {
+	GetIfPresent(digest [sha256.Size]byte) (*Principal, bool)
+	Set(digest [sha256.Size]byte, p *Principal) (*Principal, bool)
 }
 
 // index returns the position of an issuer, or -1.

@@ -31,12 +31,24 @@ type Tenants struct {
 
 	clock    *Clock
 	onLookup func(hit bool)
-	cache    *otter.Cache[string, *cachedTenant]
+	cache    tenantCache
 	// changes is incremented when any tenant may have changed unnoticed. Tenants loaded earlier are then outdated.
 	changes     atomic.Uint64
 	leasedUntil atomic.Int64  // leasedUntil is the protocol.Instant at which the lease on all cached tenants ends.
 	evicted     atomic.Uint64 // evicted counts the tenants that were dropped because the cache was full.
 }
+
+// tenantCache is what Tenants uses of an otter.Cache. With a field of that generic type, every package that can reach
+// Tenants would compile the whole cache again.
+type tenantCache interface {
+	GetIfPresent(id string) (*cachedTenant, bool)
+	ComputeIfPresent(id string, change func(*cachedTenant) (*cachedTenant, otter.ComputeOp)) (*cachedTenant, bool)
+	Refresh(ctx context.Context, id string, loader otter.Loader[string, *cachedTenant]) <-chan reloadResult
+	Invalidate(id string) (*cachedTenant, bool)
+	EstimatedSize() int
+}
+
+type reloadResult = otter.RefreshResult[string, *cachedTenant]
 
 type cachedTenant struct {
 	extended    atomic.Bool // extended is set once a reload was slow or has failed.
@@ -145,7 +157,7 @@ func (t *Tenants) Cached(ctx context.Context, id string, atLeast uint64) (*coord
 }
 
 // reload starts a load of a tenant, or joins the one in progress.
-func (t *Tenants) reload(ctx context.Context, id string) <-chan otter.RefreshResult[string, *cachedTenant] {
+func (t *Tenants) reload(ctx context.Context, id string) <-chan reloadResult {
 	return t.cache.Refresh(context.WithoutCancel(ctx), id, otter.LoaderFunc[string, *cachedTenant](t.load))
 }
 
