@@ -13,10 +13,21 @@ import (
 	"testing/synctest"
 	"time"
 
+	driver "modernc.org/sqlite"
+
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 )
+
+// No cluster test cuts the power of the metadata store, so its syncs would only take time: more than half of that of a
+// short test. The tests of package sqlite, and all process tests, keep them.
+func init() {
+	driver.RegisterConnectionHook(func(conn driver.ExecQuerierContext, _ string) error {
+		_, err := conn.ExecContext(context.Background(), "PRAGMA synchronous = OFF", nil)
+		return err
+	})
+}
 
 // Dump is the content of the metadata store at one moment: the rows of each table.
 type Dump map[string][][]any
