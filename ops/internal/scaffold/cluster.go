@@ -4,6 +4,8 @@
 // The package uses no network, and resolves no name. Cluster.Write replaces no file, and leaves nothing behind if it
 // fails. Add extends those files by further hosts, and Replace gives a host's place to another. Both keep the
 // operator's edits, delete nothing, and change one file in one step, so they can be repeated after an interruption.
+//
+// The tests run the command: go test ./ops/cli -run Init
 package scaffold
 
 import (

@@ -6,6 +6,7 @@
 //     healthy cluster with all keys. Some problems need real processes.
 //   - recovery: how a cluster is founded, and how an empty metadata store becomes the cluster's store.
 //   - continuous: the command "backup -every", and the chains of backups that it makes.
+//   - upgrade: a cluster whose processes run different builds.
 //
 // The packages below this one start real processes, or read the files of earlier releases.
 package operations

@@ -1,4 +1,3 @@
-// Package upgrade tests clusters whose processes run different builds. The scenarios run the real
-// engine in virtual time, where a build is only the range of cluster versions that it claims.
-// TestUpgrade runs two real programs (make upgrade-test).
+// Package upgrade tests clusters whose real processes run different builds (make upgrade-test).
+// The scenarios in virtual time are in the package above.
 package upgrade

@@ -1,5 +1,5 @@
-// Package hostile attacks the real program with harmless input: too many connections, requests that
-// never end, and responses that nobody reads. It consists of tests only.
+//go:build hostile
+
 package hostile
 
 import (

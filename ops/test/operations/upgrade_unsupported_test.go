@@ -1,4 +1,4 @@
-package upgrade
+package operations_test
 
 import (
 	"testing"
@@ -10,9 +10,9 @@ import (
 )
 
 // laterBuild is to the version first what this build is to the versions of 0.4.0 and earlier.
-var laterBuild = coord.ClusterVersions{Oldest: second, Newest: second}
+var laterBuild = coord.ClusterVersions{Oldest: newVersion, Newest: newVersion}
 
-const advice = "upgrade through release 0.5.0 (commit 5f7aba3a) first"
+const upgradeAdvice = "upgrade through release 0.5.0 (commit 5f7aba3a) first"
 
 // onlyLaterBuild crashes the coordinators, and returns one that starts with the later build.
 func (c mixed) onlyLaterBuild() *cluster.Coordinator {
@@ -34,7 +34,7 @@ func (c mixed) topologyIDs() (all [3]coord.TopologyID) {
 	return all
 }
 
-func TestAClusterThatIsTooOldIsRefusedAndUnchanged(t *testing.T) {
+func TestUpgrade_AClusterThatIsTooOldIsRefusedAndUnchanged(t *testing.T) {
 	t.Parallel()
 	for name, meet := range map[string]func(mixed, *cluster.Coordinator) error{
 		"with its store": func(_ mixed, co *cluster.Coordinator) error { return co.RestartInOutage() },
@@ -68,7 +68,7 @@ func TestAClusterThatIsTooOldIsRefusedAndUnchanged(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			run(t, func(c mixed) {
+			runMixed(t, func(c mixed) {
 				// One node lags, so that any write-back would show.
 				n3 := c.Node("n3")
 				lagging := n3.Snapshot()
@@ -81,7 +81,7 @@ func TestAClusterThatIsTooOldIsRefusedAndUnchanged(t *testing.T) {
 					c.Fatalf("n3 does not lag")
 				}
 
-				c.wantError(meet(c, co), coord.ErrClusterVersion, advice)
+				c.wantError(meet(c, co), coord.ErrClusterVersion, upgradeAdvice)
 				if after := c.topologyIDs(); after != before {
 					c.Errorf("the nodes had %v, and have %v", before, after)
 				}
@@ -90,8 +90,8 @@ func TestAClusterThatIsTooOldIsRefusedAndUnchanged(t *testing.T) {
 	}
 }
 
-func TestALastTopologyFromBeforeTheFinishStillFindsTheCluster(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_ALastTopologyFromBeforeTheFinishStillFindsTheCluster(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.Put("k", "v")
 		before := c.Topology()
 		c.upgrade()
@@ -105,8 +105,8 @@ func TestALastTopologyFromBeforeTheFinishStillFindsTheCluster(t *testing.T) {
 	})
 }
 
-func TestOneOldNodeDoesNotProveThatTheClusterIsTooOld(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_OneOldNodeDoesNotProveThatTheClusterIsTooOld(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.Put("k", "v")
 		n3 := c.Node("n3")
 		before := n3.Snapshot()
@@ -116,7 +116,7 @@ func TestOneOldNodeDoesNotProveThatTheClusterIsTooOld(t *testing.T) {
 		n3.Revert(before)
 		c.Node("n1").Crash()
 		c.Node("n2").Crash()
-		c.wantError(co.RestartInOutage(n3), coord.ErrMetadataUnavailable, advice)
+		c.wantError(co.RestartInOutage(n3), coord.ErrMetadataUnavailable, upgradeAdvice)
 
 		c.Node("n1").Start()
 		c.Node("n2").Start()
@@ -125,13 +125,13 @@ func TestOneOldNodeDoesNotProveThatTheClusterIsTooOld(t *testing.T) {
 	})
 }
 
-func TestARunningCoordinatorRestoresADumpThatIsTooOld(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_ARunningCoordinatorRestoresADumpThatIsTooOld(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		dump := c.DumpMetadata()
 		c.upgrade()
 		c.onlyLaterBuild().Start()
 		c.RevertMetadata(dump)
-		c.Until("the store is restored", func() bool { return coord.ClusterVersionOf(c.Topology().Epoch) == second })
+		c.Until("the store is restored", func() bool { return coord.ClusterVersionOf(c.Topology().Epoch) == newVersion })
 		c.Put("k", "v")
 	})
 }

@@ -1,4 +1,4 @@
-package scaffold_test
+package cli_test
 
 import (
 	"crypto/tls"
@@ -30,7 +30,7 @@ func expectNoChange(t *testing.T, code int, text string, args ...string) {
 	}
 }
 
-func TestReplaceWritesWhatInitWouldHave(t *testing.T) {
+func TestInit_ReplaceWritesWhatInitWouldHave(t *testing.T) {
 	for _, hosts := range [][]string{{"a", "2001:db8::4", "aa", "b"}, {"127.0.0.2", "127.0.0.9", "127.0.0.20", "::1"}} {
 		oldHost := hosts[0]
 		newHost := hosts[1]
@@ -70,7 +70,7 @@ func TestReplaceWritesWhatInitWouldHave(t *testing.T) {
 	}
 }
 
-func TestReplaceKeepsEdits(t *testing.T) {
+func TestInit_ReplaceKeepsEdits(t *testing.T) {
 	found(t, "a", "b")
 	edit(t, "hosts/*/pairdb.hcl", `{ address = "b:7000" }`, "{\n\taddress=\"10.0.0.2:7100\" # the fast network\n}")
 	edit(t, "hosts/b/pairdb.hcl", "node_id", "zone = \"south\"\nnode_id")
@@ -89,7 +89,7 @@ func TestReplaceKeepsEdits(t *testing.T) {
 	expectNoChange(t, cli.ExitDone, "health -ops https://c:9191;", "b", "c")
 }
 
-func TestReplaceNamesWhatItLeavesBehind(t *testing.T) {
+func TestInit_ReplaceNamesWhatItLeavesBehind(t *testing.T) {
 	found(t, "a", "b")
 	authority := must.Value(certs.OpenAuthority("authority", "hosts"))(t)
 	must.Value(authority.Issue("hosts", []string{"a", "db.example.com"}, certs.HostRole, certs.Year))(t)
@@ -100,7 +100,7 @@ func TestReplaceNamesWhatItLeavesBehind(t *testing.T) {
 	expectReplace(t, cli.ExitDone, "copy what the new host needs from replaced/b-by-d/secrets", "b", "d")
 }
 
-func TestReplaceCompletesAnInterruptedCall(t *testing.T) {
+func TestInit_ReplaceCompletesAnInterruptedCall(t *testing.T) {
 	found(t, "a", "b", "c")
 	before := tree(t, ".")
 	expectReplace(t, cli.ExitDone, "", "a", "d")
@@ -132,7 +132,7 @@ func TestReplaceCompletesAnInterruptedCall(t *testing.T) {
 	expectNoChange(t, cli.ExitDone, "kept hosts/d, which has replaced a already", "a", "D")
 }
 
-func TestReplaceASeparateCoordinator(t *testing.T) {
+func TestInit_ReplaceASeparateCoordinator(t *testing.T) {
 	found(t, "a", "b")
 	edit(t, "hosts/*/pairdb.hcl", "storage_node", "#")
 	edit(t, "hosts/a/pairdb.service", " -storage-node storage-1", "")
@@ -144,7 +144,7 @@ func TestReplaceASeparateCoordinator(t *testing.T) {
 	}
 }
 
-func TestMistakesOfReplaceChangeNothing(t *testing.T) {
+func TestInit_MistakesOfReplaceChangeNothing(t *testing.T) {
 	enter(t)
 	expectNoChange(t, cli.ExitFailed, "the directory in which init has run", "a", "d")
 
@@ -177,7 +177,7 @@ func TestMistakesOfReplaceChangeNothing(t *testing.T) {
 	expectNoChange(t, cli.ExitFailed, "hosts/c/pairdb.hcl:3", "b", "d")
 }
 
-func TestReplaceGivesANodeToOnlyOneHost(t *testing.T) {
+func TestInit_ReplaceGivesANodeToOnlyOneHost(t *testing.T) {
 	found(t, "a", "b")
 	expectReplace(t, cli.ExitDone, "", "a", "c")
 	expectNoChange(t, cli.ExitFailed, "a was replaced by c already", "a", "d")

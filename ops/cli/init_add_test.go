@@ -1,4 +1,4 @@
-package scaffold_test
+package cli_test
 
 import (
 	"crypto/tls"
@@ -57,7 +57,7 @@ func expectText(t *testing.T, path string, parts ...string) {
 	}
 }
 
-func TestAddWritesWhatInitWouldHave(t *testing.T) {
+func TestInit_AddWritesWhatInitWouldHave(t *testing.T) {
 	for _, hosts := range [][]string{{"c", "b", "a", "2001:db8::4"}, {"127.0.0.2", "127.0.0.3", "127.0.0.20", "::1"}} {
 		found(t, hosts...)
 		want := tree(t, ".")
@@ -88,7 +88,7 @@ func TestAddWritesWhatInitWouldHave(t *testing.T) {
 	}
 }
 
-func TestAddKeepsEdits(t *testing.T) {
+func TestInit_AddKeepsEdits(t *testing.T) {
 	found(t, "a", "b")
 	const logging = "logging {\n\tlevel=\"warn\"   # Ada wants a short log\n}\n"
 	edit(t, "hosts/*/pairdb.hcl", "# gRPC", logging+"# gRPC")
@@ -115,7 +115,7 @@ func TestAddKeepsEdits(t *testing.T) {
 	}
 }
 
-func TestAddGuessesNoZone(t *testing.T) {
+func TestInit_AddGuessesNoZone(t *testing.T) {
 	for _, place := range []struct{ file, before, zone string }{
 		{"pairdb.hcl", "node_id", "zone = \"north\"\n"},
 		{"pairdb.service", " -storage-node", " -zone north"},
@@ -135,7 +135,7 @@ func TestAddGuessesNoZone(t *testing.T) {
 	}
 }
 
-func TestAddCompletesAnInterruptedCall(t *testing.T) {
+func TestInit_AddCompletesAnInterruptedCall(t *testing.T) {
 	found(t, "a", "b")
 	before := tree(t, ".")
 	expectAdd(t, cli.ExitDone, "", "c", "d")
@@ -162,7 +162,7 @@ func TestAddCompletesAnInterruptedCall(t *testing.T) {
 	}
 }
 
-func TestAddReusesNoID(t *testing.T) {
+func TestInit_AddReusesNoID(t *testing.T) {
 	found(t, "a", "b", "c", "d")
 	must.Succeed(t, os.RemoveAll("hosts/d"))
 	edit(t, "hosts/*/pairdb.hcl", `storage_node "storage-4"`, "#")
@@ -173,7 +173,7 @@ func TestAddReusesNoID(t *testing.T) {
 	}
 }
 
-func TestAddToSeparateCoordinators(t *testing.T) {
+func TestInit_AddToSeparateCoordinators(t *testing.T) {
 	found(t, "a")
 	edit(t, "hosts/a/pairdb.hcl", "storage_node", "#")
 	edit(t, "hosts/a/pairdb.service", " -storage-node storage-1", "")
@@ -183,7 +183,7 @@ func TestAddToSeparateCoordinators(t *testing.T) {
 	}
 }
 
-func TestMistakesOfAddChangeNothing(t *testing.T) {
+func TestInit_MistakesOfAddChangeNothing(t *testing.T) {
 	refused := func(code int, text string, args ...string) {
 		t.Helper()
 		before := tree(t, ".")

@@ -1,4 +1,4 @@
-package scaffold_test
+package cli_test
 
 import (
 	"crypto/tls"
@@ -68,7 +68,7 @@ func load(t *testing.T, host, node string) *config.Config {
 	return c
 }
 
-func TestFolderOfAHost(t *testing.T) {
+func TestInit_FolderOfAHost(t *testing.T) {
 	enter(t)
 	hosts := []string{"a.example.net", "192.0.2.2", "2001:db8::3"}
 	url := postgres + `?application_name="${LISTEN}"`
@@ -109,7 +109,7 @@ func TestFolderOfAHost(t *testing.T) {
 	}
 }
 
-func TestHostsOfATrialShareNothing(t *testing.T) {
+func TestInit_HostsOfATrialShareNothing(t *testing.T) {
 	dir := enter(t)
 	hosts := []string{"127.0.0.2", "::1"}
 	expectInit(t, cli.ExitDone, "fewer than three hosts", postgres, hosts...)
@@ -129,7 +129,7 @@ func TestHostsOfATrialShareNothing(t *testing.T) {
 }
 
 // A configuration of 0.2.0 names its files relative to the working directory.
-func TestWorkingDirectoryComesBeforeTheFolder(t *testing.T) {
+func TestInit_WorkingDirectoryComesBeforeTheFolder(t *testing.T) {
 	enter(t)
 	expectInit(t, cli.ExitDone, "-rf 1", postgres, "a")
 	if files := load(t, "a", "storage-1").StorageTLS; files.CA != "ca.pem" || files.Cert != "hosts/a/host.pem" {
@@ -137,7 +137,7 @@ func TestWorkingDirectoryComesBeforeTheFolder(t *testing.T) {
 	}
 }
 
-func TestEnvironment(t *testing.T) {
+func TestInit_Environment(t *testing.T) {
 	dir := enter(t)
 	expectInit(t, cli.ExitDone, ". ./pairdb.env", postgres, "a", "2001:db8::2")
 	out, err := exec.Command("sh", "-ec", ". ./pairdb.env; env").Output()
@@ -157,7 +157,7 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-func TestOnlyTheOwnerReadsSecrets(t *testing.T) {
+func TestInit_OnlyTheOwnerReadsSecrets(t *testing.T) {
 	enter(t)
 	expectInit(t, cli.ExitDone, "", postgres, "a")
 	files := tree(t, ".")
@@ -172,7 +172,7 @@ func TestOnlyTheOwnerReadsSecrets(t *testing.T) {
 	}
 }
 
-func TestNothingIsOverwritten(t *testing.T) {
+func TestInit_NothingIsOverwritten(t *testing.T) {
 	names := []string{"authority", "hosts", "ca.pem", "admin.token", "pairdb.env"}
 	enter(t)
 	expectInit(t, cli.ExitDone, "", postgres, "a")
@@ -186,7 +186,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 	}
 }
 
-func TestMistakesLeaveNothingBehind(t *testing.T) {
+func TestInit_MistakesLeaveNothingBehind(t *testing.T) {
 	dir := enter(t)
 	for _, url := range []string{
 		"", "db.invalid", "mysql://db/x", "postgres:s3cret@db", "host=db password=s3cret", "postgres://u:s3cret@db/x",
@@ -215,7 +215,7 @@ func TestMistakesLeaveNothingBehind(t *testing.T) {
 	}
 }
 
-func TestImpossibleHostsAreRefused(t *testing.T) {
+func TestInit_ImpossibleHostsAreRefused(t *testing.T) {
 	enter(t)
 	for _, host := range []string{
 		"10.0.0.256", "10.0.0", "010.0.0.1", "10.0.0.1.", "10.0.o.1", "7000", "224.0.0.1", "255.255.255.255",
@@ -225,7 +225,7 @@ func TestImpossibleHostsAreRefused(t *testing.T) {
 	}
 }
 
-func TestImpossiblePostgresURLsAreRefused(t *testing.T) {
+func TestInit_ImpossiblePostgresURLsAreRefused(t *testing.T) {
 	enter(t)
 	for url, want := range map[string]string{
 		"postgres://u@10.0.0.256/x":                           "as the host",
@@ -246,7 +246,7 @@ func TestImpossiblePostgresURLsAreRefused(t *testing.T) {
 	}
 }
 
-func TestFilesInThePostgresURLNeedExistOnlyOnTheHosts(t *testing.T) {
+func TestInit_FilesInThePostgresURLNeedExistOnlyOnTheHosts(t *testing.T) {
 	enter(t)
 	const url = "postgres://u@[2001:db8::1]:5433/x?sslmode=verify-full&sslrootcert=/no/such/file"
 	expectInit(t, cli.ExitDone, "", url, "1a.example.net")

@@ -1,4 +1,4 @@
-package upgrade
+package operations_test
 
 import (
 	"cmp"
@@ -15,12 +15,12 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// A new cluster has the version first. The old build supports only that, and the new one also second.
-const first, second = coord.OldestClusterVersion, coord.NewestClusterVersion
+// A build is only the range of cluster versions that it claims. The old one supports oldVersion, and the new one both.
+const oldVersion, newVersion = coord.OldestClusterVersion, coord.NewestClusterVersion
 
 var (
-	oldBuild = coord.ClusterVersions{Oldest: first, Newest: first}
-	newBuild = coord.ClusterVersions{Oldest: first, Newest: second}
+	oldBuild = coord.ClusterVersions{Oldest: oldVersion, Newest: oldVersion}
+	newBuild = coord.ClusterVersions{Oldest: oldVersion, Newest: newVersion}
 )
 
 // mixed is a cluster in virtual time whose processes begin with the old build.
@@ -29,7 +29,7 @@ type mixed struct {
 	coordinators map[string]coord.ClusterVersions // builds by id
 }
 
-func try(t *testing.T, scenario func(mixed)) error {
+func tryMixed(t *testing.T, scenario func(mixed)) error {
 	t.Parallel()
 	builds := map[string]coord.ClusterVersions{"c1": oldBuild, "c2": oldBuild}
 	config := cluster.Config{
@@ -40,8 +40,8 @@ func try(t *testing.T, scenario func(mixed)) error {
 	return cluster.Try(t, config, func(c *cluster.Cluster) { scenario(mixed{c, builds}) })
 }
 
-func run(t *testing.T, scenario func(mixed)) {
-	if err := try(t, scenario); err != nil {
+func runMixed(t *testing.T, scenario func(mixed)) {
+	if err := tryMixed(t, scenario); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -74,7 +74,7 @@ func (c mixed) upgrade() {
 	c.install(newBuild, "c1", "n1", "n2", "c2", "n3")
 	_, err := c.finish()
 	c.Must(err)
-	c.wantVersion(second)
+	c.wantVersion(newVersion)
 }
 
 func (c mixed) wantVersion(want coord.ClusterVersion) {
@@ -97,7 +97,7 @@ func (c mixed) wantError(err, kind error, texts ...string) {
 func (c mixed) wantBlocked(texts ...string) {
 	_, err := c.finish()
 	c.wantError(err, coord.ErrUpgradeBlocked, texts...)
-	if after := coord.ClusterVersionOf(c.Topology().Epoch); after > first {
+	if after := coord.ClusterVersionOf(c.Topology().Epoch); after > oldVersion {
 		c.Fatalf("a blocked finish has raised the version to %d", after)
 	}
 }
@@ -130,8 +130,8 @@ func (c mixed) awaitExit(co *cluster.Coordinator) error {
 	}
 }
 
-func TestFinishNeedsEveryProcess(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_FinishNeedsEveryProcess(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.install(newBuild, "n2")
 		c.wantBlocked("coordinator c1 runs", "coordinator c2 runs", "storage node n1 runs", "storage node n3 runs")
 		c.install(newBuild, "c1", "n1", "n3")
@@ -157,13 +157,13 @@ func TestFinishNeedsEveryProcess(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		c.wantVersion(second)
+		c.wantVersion(newVersion)
 		c.Verify()
 	})
 }
 
-func TestAnOldCoordinatorThatWasCutOffExits(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_AnOldCoordinatorThatWasCutOffExits(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.install(newBuild, "c1", "n1", "n2", "n3")
 		c.Put("k", "kept")
 		old := c.Coordinators[1]
@@ -181,7 +181,7 @@ func TestAnOldCoordinatorThatWasCutOffExits(t *testing.T) {
 			coord.RunningCoordinator{Writer: coord.Writer{ID: old.ID, Incarnation: 1}}, 0))
 		_, err := c.finish()
 		c.Must(err)
-		c.wantVersion(second)
+		c.wantVersion(newVersion)
 		if write() == nil {
 			c.Errorf("the old coordinator can still write")
 		}
@@ -189,8 +189,8 @@ func TestAnOldCoordinatorThatWasCutOffExits(t *testing.T) {
 	})
 }
 
-func TestANodeThatMissedTheFinishCannotServeWithTheOldBuild(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_ANodeThatMissedTheFinishCannotServeWithTheOldBuild(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		n3 := c.Node("n3")
 		before := n3.Snapshot()
 		c.upgrade()
@@ -200,7 +200,7 @@ func TestANodeThatMissedTheFinishCannotServeWithTheOldBuild(t *testing.T) {
 		time.Sleep(time.Minute)
 		who, err := n3.Store().Describe(c.Context())
 		c.Must(err)
-		if coord.ClusterVersionOf(who.Epoch) != first || who.Keys != 0 {
+		if coord.ClusterVersionOf(who.Epoch) != oldVersion || who.Keys != 0 {
 			c.Errorf("the old node has epoch %d and %d keys", who.Epoch, who.Keys)
 		}
 		c.wantError(c.availability("n3"), coord.ErrClusterVersion)
@@ -214,8 +214,8 @@ func TestANodeThatMissedTheFinishCannotServeWithTheOldBuild(t *testing.T) {
 }
 
 // The second coordinator last asked the nodes when they had the old build.
-func TestEveryCoordinatorSeesTheNodesAfterTheFinish(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_EveryCoordinatorSeesTheNodesAfterTheFinish(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.install(newBuild, "c1", "c2")
 		for _, n := range c.Nodes() {
 			n.Supports = newBuild
@@ -233,15 +233,15 @@ func TestEveryCoordinatorSeesTheNodesAfterTheFinish(t *testing.T) {
 	})
 }
 
-func TestFinishesAtOnceRaiseTheVersionOnce(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_FinishesAtOnceRaiseTheVersionOnce(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.install(newBuild, "c1", "c2", "n1", "n2", "n3")
 		c.SetDelay(10 * time.Millisecond)
 		var raises atomic.Int32
 		var all sync.WaitGroup
 		for _, co := range c.Coordinators {
 			all.Go(func() {
-				if u, raised, err := co.Engine().FinishUpgrade(c.Context()); err != nil || u.Current != second {
+				if u, raised, err := co.Engine().FinishUpgrade(c.Context()); err != nil || u.Current != newVersion {
 					c.Errorf("%s: version %d, %v", co.ID, u.Current, err)
 				} else if raised {
 					raises.Add(1)
@@ -249,14 +249,14 @@ func TestFinishesAtOnceRaiseTheVersionOnce(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if epoch := c.Topology().Epoch; raises.Load() != 1 || epoch != second.FirstEpoch() {
+		if epoch := c.Topology().Epoch; raises.Load() != 1 || epoch != newVersion.FirstEpoch() {
 			c.Errorf("%d raises, to epoch %d", raises.Load(), epoch)
 		}
 	})
 }
 
-func TestAWipedNodeIsRebuiltAfterTheFinish(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_AWipedNodeIsRebuiltAfterTheFinish(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.Put("k", "v")
 		c.upgrade()
 		n3 := c.Node("n3")
@@ -267,13 +267,13 @@ func TestAWipedNodeIsRebuiltAfterTheFinish(t *testing.T) {
 		if n3.Head("k").Timestamp == 0 {
 			c.Errorf("n3 lacks the key")
 		}
-		c.wantVersion(second)
+		c.wantVersion(newVersion)
 	})
 }
 
 // The tables of a lost store would get a version that the recovered cluster does not have.
-func TestAnEmptyStoreIsNotUpgraded(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_AnEmptyStoreIsNotUpgraded(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.install(newBuild, "c1", "c2")
 		c.Coordinators[0].Crash()
 		c.Coordinators[1].Crash()
@@ -283,14 +283,14 @@ func TestAnEmptyStoreIsNotUpgraded(t *testing.T) {
 	})
 }
 
-func TestAnOldBuildDoesNotStartAfterTheFinish(t *testing.T) {
+func TestUpgrade_AnOldBuildDoesNotStartAfterTheFinish(t *testing.T) {
 	for _, id := range []string{"c2", "n2"} {
 		t.Run(id, func(t *testing.T) {
-			err := try(t, func(c mixed) {
+			err := tryMixed(t, func(c mixed) {
 				c.upgrade()
 				c.install(oldBuild, id)
 			})
-			if err == nil || !strings.Contains(err.Error(), oldBuild.CheckEpoch(second.FirstEpoch()).Error()) {
+			if err == nil || !strings.Contains(err.Error(), oldBuild.CheckEpoch(newVersion.FirstEpoch()).Error()) {
 				t.Errorf("got %v", err)
 			}
 		})
@@ -298,14 +298,14 @@ func TestAnOldBuildDoesNotStartAfterTheFinish(t *testing.T) {
 }
 
 // The coordinator stores the new version, and dies before any node hears of it.
-func TestAFinishThatDiesIsCompleted(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_AFinishThatDiesIsCompleted(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		c.Put("k", "v")
 		c.install(newBuild, "c1", "c2", "n1", "n2", "n3")
 		c.Coordinators[0].Crash()
 		next := c.Topology()
 		next.Version = next.Version + 1
-		next.Epoch = second.FirstEpoch()
+		next.Epoch = newVersion.FirstEpoch()
 		c.Must(c.Metadata.SetTopology(c.Context(), coord.TopologyStep{Next: next}))
 		if raised, err := c.finish(); raised || err != nil {
 			c.Fatalf("the second finish: %v, %v", raised, err)
@@ -313,15 +313,15 @@ func TestAFinishThatDiesIsCompleted(t *testing.T) {
 		for _, n := range c.Nodes() {
 			c.Until(n.ID+" has the version", func() bool {
 				who, err := n.Store().Describe(c.Context())
-				return err == nil && coord.ClusterVersionOf(who.Epoch) == second
+				return err == nil && coord.ClusterVersionOf(who.Epoch) == newVersion
 			})
 		}
 		c.wantValue("k", "v")
 	})
 }
 
-func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
-	run(t, func(c mixed) {
+func TestUpgrade_TheVersionOutlastsTheMetadataStore(t *testing.T) {
+	runMixed(t, func(c mixed) {
 		dump := c.DumpMetadata()
 		c.upgrade()
 		c.Put("k", "v")
@@ -332,12 +332,12 @@ func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
 		c.RevertMetadata(dump)
 		c.install(oldBuild, "c2")
 		c.wantExit(c2)
-		c.wantVersion(first) // the old build has not written what it does not understand
+		c.wantVersion(oldVersion) // the old build has not written what it does not understand
 		c2.Crash()
 
 		c1.Start()
 		c.wantValue("k", "v")
-		c.wantVersion(second)
+		c.wantVersion(newVersion)
 
 		c1.Crash()
 		c.RevertMetadata(c.EmptyDump())
@@ -350,12 +350,12 @@ func TestTheVersionOutlastsTheMetadataStore(t *testing.T) {
 		_, err = c1.Engine().Cluster.Recover(c.Context(), nodes, false)
 		c.Must(err)
 		c.wantValue("k", "v")
-		c.wantVersion(second)
+		c.wantVersion(newVersion)
 	})
 }
 
-func TestANewClusterHasTheNewestVersionOfItsFounder(t *testing.T) {
+func TestUpgrade_ANewClusterHasTheNewestVersionOfItsFounder(t *testing.T) {
 	t.Parallel()
 	config := cluster.Config{Supports: newBuild, Options: func(o *engine.Options) { o.Supports = newBuild }}
-	cluster.Run(t, config, func(c *cluster.Cluster) { mixed{Cluster: c}.wantVersion(second) })
+	cluster.Run(t, config, func(c *cluster.Cluster) { mixed{Cluster: c}.wantVersion(newVersion) })
 }
