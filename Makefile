@@ -3,12 +3,19 @@
 export GO ?= go
 # The program and the tests have the same settings, so that they share their compiled packages.
 export CGO_ENABLED = 0
-export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+# Tests and releases are linked without DWARF, so none is compiled. For a debugger, use a plain `go build`.
+# With GOGC, the compiler and the linker collect garbage less often. It does not reach the programs that they make.
+SETTINGS = -trimpath -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
+export GOFLAGS := $(SETTINGS) $(filter-out $(SETTINGS),$(shell $(GO) env GOFLAGS))
 
 # Tests leave vet to `make lint`. Those that start processes share the program of `make build`.
 TEST    = $(GO) test -vet=off
 PROGRAM = PAIRDB_TEST_PROGRAM="$(CURDIR)/coordinator"
 PLANTED = ops/test/support/mutant/go.sh test -vet=off
+# By default, the race detector makes each test program sleep for a second before it exits. It leaves out SQLite, which
+# is translated from C, and has its own locks.
+RACE_TEST = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(TEST) -race -gcflags='modernc.org/...=-dwarf=false -race=false' \
+	-timeout $(or $(RACETIME),30m)
 # With -short, the tests that call tier.Long are left to CI.
 QUICK_TIER = -timeout 20m $(if $(LONG),,-short)
 
@@ -19,16 +26,23 @@ VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine ./coord/eng
 FIND_BUGS = $(CLUSTER) ./ops/test/engine $(SIM) ./ops/test/operations ./ops/internal/backup/undo ./backends/pebble
 RACE     ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient \
 	./ops/test/support/virtualtime
+MODULES   = clients/thirdparty program/console deploy/helm
 PARALLEL ?= 3
 
-.PHONY: build dev image release clean help test test-real test-virtual test-docs test-ci planted race lint \
-	soak test-soak applications redis-suite sim cluster month faults fuzz scale hostile upgrade-test vuln \
-	bench many overload proto golden mutants freeze
+# What runs before each merge, of the process tests and under the race detector. `.ci/run all` has the rest.
+SMOKE = TestLifeOfACluster TestKillsLeaveTransactionsWhole TestMutualTLS TestProductionEndToEnd \
+	TestBackupAndRestore TestScenarios
+CONCURRENT = ./coord/engine ./coord/internal/cluster ./coord/internal/hotkey ./coord/internal/watch ./coord/workers \
+	./backends/pebble ./rpc/storage ./rpc/internal/stream ./rpc/entry ./rpc/limit ./rpc/grpcapi ./rpc/client
+
+.PHONY: build dev image release clean help test test-real test-virtual test-docs test-smoke race-core lint \
+	test-ci test-modules planted race soak test-soak applications redis-suite \
+	sim cluster month faults fuzz scale hostile upgrade-test vuln bench many overload proto golden mutants freeze
 
 ## Building
 
 build: ## one static binary, ./coordinator
-	$(GO) build -buildvcs=true -o coordinator .
+	$(GO) build -buildvcs=true -ldflags=-w -o coordinator .
 
 dev: ## a whole cluster in one process, on your machine
 	@echo "Building ./coordinator. The first build takes a few minutes."
@@ -70,15 +84,11 @@ test-virtual: ## the half that only computes; at a low priority, it uses the tim
 test-docs: build ## the links, tables and examples of the documentation
 	$(PROGRAM) $(TEST) -tags ci ./ops/test/repository/docs
 
-test-ci: build ## the other process tests, outages of stores, and 20 s of faults
-	$(PROGRAM) .ci/tier ci -parallel $(PARALLEL)
+test-smoke: build ## a few process tests: kill -9, TLS, Postgres, Redis, a backup, and the three clients
+	$(PROGRAM) TESTS='$(SMOKE)' .ci/tier ci -parallel $(PARALLEL)
 
-planted: ## show that the simulator and the cluster tests find planted bugs
-	$(PLANTED) -run TestPlantedBugs -timeout 30m $(FIND_BUGS)
-
-# By default, the race detector makes each test program sleep for a second before it exits.
-race: build ## the quick tests of the packages RACE, with the race detector; needs a C compiler
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(PROGRAM) $(TEST) -race -timeout $(or $(RACETIME),30m) $(RACE)
+race-core: ## the quick tier of the packages with most concurrency, with the race detector; needs a C compiler
+	$(RACE_TEST) -short $(CONCURRENT)
 
 lint: ## formatting, vet and staticcheck, also for the tests of all tiers
 	@unformatted=$$(gofmt -l .); test -z "$$unformatted" || { echo "gofmt: $$unformatted"; exit 1; }
@@ -86,6 +96,23 @@ lint: ## formatting, vet and staticcheck, also for the tests of all tiers
 	$(GO) vet -tags soak,overload,hostile,freeze ./...
 	$(GO) vet -tags mutant $(FIND_BUGS)
 	$(GO) run honnef.co/go/tools/cmd/staticcheck@v0.8.2 -tags soak ./...
+
+## Everything else that CI checks (.ci/run all)
+
+test-ci: build ## all process tests, outages of stores, and 20 s of faults
+	$(PROGRAM) .ci/tier ci -parallel $(PARALLEL)
+
+test-modules: build ## third-party clients, the console and the chart, which have dependencies of their own
+	set -e; for module in $(MODULES); do \
+		$(GO) -C ops/test/$$module vet -tags soak ./...; \
+		$(PROGRAM) $(GO) -C ops/test/$$module test -vet=off -count=1 -timeout 30m ./...; \
+	done
+
+planted: ## show that the simulator and the cluster tests find planted bugs
+	$(PLANTED) -run TestPlantedBugs -timeout 30m $(FIND_BUGS)
+
+race: build ## the tests of the packages RACE, also the long ones, with the race detector
+	$(PROGRAM) $(RACE_TEST) $(RACE)
 
 ## Before a release
 
