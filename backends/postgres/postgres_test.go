@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/conformance"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 func TestMain(m *testing.M) {
@@ -49,6 +50,7 @@ func closed(t *testing.T, s interface{ Close() error }) {
 }
 
 func TestConformance(t *testing.T) {
+	tier.Long(t) // SQLite runs the same suite on the statements that both share.
 	conformance.Metadata(t, func(t *testing.T) conformance.OpenMetadata {
 		url := postgrestest.Shared(t).Database(t)
 		return func(t *testing.T) coord.Metadata { return open(t, Options{URL: url}) }

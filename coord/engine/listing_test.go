@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 func TestKV_KeysAcrossNodes(t *testing.T) {
@@ -194,6 +195,7 @@ func listPage(t *testing.T, e *engine.Coordinator, req coord.KeysRequest) coord.
 }
 
 func TestKV_ListingOfManyNodes(t *testing.T) {
+	tier.Long(t)
 	run(t, func(t *testing.T) {
 		const nodes, limit = 30, 30
 		c := newCluster(t, nodes)
@@ -347,7 +349,10 @@ func applyToAll(t *testing.T, c *cluster.Cluster, kind coord.CallKind, prefix st
 	}
 }
 
-func TestKV_QueueKeepsItsCost(t *testing.T) { testQueue(t, 20_000) }
+func TestKV_QueueKeepsItsCost(t *testing.T) {
+	tier.Long(t)
+	testQueue(t, 20_000)
+}
 
 // testQueue lists the head of a queue behind its deleted entries, before and after their tombstones are collected.
 // Every replica has the same work, so one node is enough.

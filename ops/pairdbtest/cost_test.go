@@ -10,6 +10,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/pairdbtest"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
@@ -23,6 +24,7 @@ func memoryInUse() int64 {
 }
 
 func TestManyClustersAreSmallAndLeaveNothing(t *testing.T) {
+	tier.Long(t)
 	const most = 20 << 20
 	clusters := int64(50)
 	if virtualtime.RaceDetector {

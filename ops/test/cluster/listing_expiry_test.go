@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 // putExpiring writes a value to all replicas, which expires after 20 s.
@@ -96,6 +97,7 @@ func expireAndRestart(c *cluster.Cluster, restarts int) {
 }
 
 func TestKV_ListingReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
+	tier.Long(t)
 	for order, first := range listingOrders() {
 		for restarts := range 4 {
 			name := fmt.Sprintf("%s, %d restarts", order, restarts)

@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/ring"
 )
 
@@ -350,6 +351,7 @@ func putJobsOn(c *cluster.Cluster, count int, v coord.Version, ids ...string) {
 }
 
 func TestQuery_OutdatedEntriesCauseNoReads(t *testing.T) {
+	tier.Long(t)
 	indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
 		const outdated = 10_000
 		putJobsOn(c, outdated, foreignVersion(time.Now(), 0, ranked(1)), "n1")
@@ -366,6 +368,7 @@ func TestQuery_OutdatedEntriesCauseNoReads(t *testing.T) {
 }
 
 func TestQuery_EndsMoreAbandonedLocksThanAPageCanName(t *testing.T) {
+	tier.Long(t)
 	indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
 		const keys = coord.MaxOpaqueKeys + 50
 		locked := foreignVersion(time.Now(), 0, ranked(1))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 // unsentKeys has the keys that were written, but that no watch has sent.
@@ -95,6 +96,7 @@ func TestWatch_TokenAdvancesBesideBusyWriters(t *testing.T) {
 
 // The logs have more changes than a watch takes at once.
 func TestWatch_ResumesInTheMiddleOfABacklog(t *testing.T) {
+	tier.Long(t)
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		first := currentToken(c)
 		b := newUnsentKeys(c, 3200)
@@ -177,6 +179,7 @@ func (n brokenKeys) Do(call *coord.Call) {
 
 // The keys that cannot be read change again, and so wait in both batches. They outnumber the reads that may run.
 func TestWatch_SendsAKeyBehindManyThatCannotBeRead(t *testing.T) {
+	tier.Long(t)
 	scenario{quietly, func(c *cluster.Cluster) {
 		token := currentToken(c)
 		broken := c.Fill("broken/", 300, "v")

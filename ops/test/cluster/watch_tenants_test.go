@@ -297,6 +297,7 @@ func TestWatch_PausedTenantsHoldUpNoOther(t *testing.T) {
 }
 
 func TestWatch_AFloodingTenantAdvancesAndHoldsUpNoOther(t *testing.T) {
+	tier.Long(t)
 	scenario{cluster.Config{}, func(c *cluster.Cluster) {
 		flooding := openShop(c, "shop-flood", 3, 300)
 		quiet := openShop(c, "shop-quiet", 3, 0)

@@ -60,6 +60,7 @@ func sum(numbers []int) (total int) {
 // third of the clients, so a third of the throughput is the most that is possible. On either path, coordinators that
 // compete take locks. So the measure is one coordinator with locks.
 func TestTxn_HotKeysWithSeveralCoordinators(t *testing.T) {
+	tier.Long(t)
 	one := transfersPerClient(t, withLocks, 1, 63)
 	onBothPaths(t, func(t *testing.T, p path) { hotKeysWithSeveralCoordinators(t, p, one) })
 }

@@ -55,9 +55,10 @@ func TestHorizon_Scenarios(t *testing.T)         { runScenarios(t, stampScenario
 func TestRangescan_Scenarios(t *testing.T)       { runScenarios(t, rangeScenarios) }
 func TestReceipt_Scenarios(t *testing.T)         { runScenarios(t, recordScenarios) }
 
-// longScenarios are the names of those that take seconds.
+// longScenarios are the names of those that take a second or more.
 var longScenarios = []string{
 	"too large values",
+	"keys that have left a range stop counting",
 	"the largest transaction succeeds among writers",
 	withStamps + "a counter stays exact through kills, a migration, and clocks a minute apart",
 }

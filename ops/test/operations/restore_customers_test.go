@@ -118,7 +118,7 @@ func TestBackup_RestoreRevivesNoCustomer(t *testing.T) {
 
 	// In a new cluster, a repeated revocation is no deletion. A deletion there counts.
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
-		time.Sleep(time.Hour)
+		time.Sleep(time.Minute) // Each cluster begins at the same time, and this one must be the later one.
 		_, err := s.conn.RevokeTokens(s.Context(), &pb.RevokeTokensRequest{TenantId: "gone"})
 		s.Must(err)
 		s.expect("rebuild", s.restores(all, file), "created [gone reused signed-up], skipped [], failed []")
@@ -145,7 +145,7 @@ func TestBackup_MoveRecognisesOnlyItsOwnTenant(t *testing.T) {
 	})
 
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
-		time.Sleep(time.Hour)
+		time.Sleep(time.Minute) // Each cluster begins at the same time, and this one must be the later one.
 		s.signUp("taken")
 		s.write("taken", "k", "1")
 		const refused = "created [], skipped [], failed [taken]"

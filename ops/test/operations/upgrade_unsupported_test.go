@@ -131,7 +131,9 @@ func TestUpgrade_ARunningCoordinatorRestoresADumpThatIsTooOld(t *testing.T) {
 		c.upgrade()
 		c.onlyLaterBuild().Start()
 		c.RevertMetadata(dump)
-		c.Until("the store is restored", func() bool { return coord.ClusterVersionOf(c.Topology().Epoch) == newVersion })
+		c.Until("the store is restored", func() bool {
+			return coord.ClusterVersionOf(c.Topology().Epoch) == newVersion
+		})
 		c.Put("k", "v")
 	})
 }

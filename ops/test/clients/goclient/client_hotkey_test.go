@@ -46,6 +46,7 @@ func addTo(ctx context.Context, c *client.Client, key string) error {
 }
 
 func TestContendedCallsMeetAtOneCoordinator(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	ctx := context.Background()
 	expecting := func(err, kind error) error {

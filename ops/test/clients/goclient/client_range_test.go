@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
@@ -54,6 +55,7 @@ func TestAtomicListingFetchesOmittedValues(t *testing.T) {
 }
 
 func TestLargeRangeThatKeepsChangingIsRefused(t *testing.T) {
+	tier.Long(t)
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
 		large := strings.Repeat("x", 2<<20)
 		e.put(t, "a", large)

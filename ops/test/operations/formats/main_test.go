@@ -13,6 +13,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 const releases = "../../../../testdata/releases"
@@ -22,16 +23,23 @@ const firstRelease = "0.1.0"
 
 func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
 
-// eachRelease runs a test with the directory of each release, except those named.
+// eachRelease runs a test with the directory of each release, except those named. The quick tier has the first
+// release and the last two.
 func eachRelease(t *testing.T, test func(t *testing.T, release string), except ...string) {
 	entries, err := os.ReadDir(releases)
 	if err != nil || len(entries) == 0 {
 		t.Fatalf("no releases: %v", err)
 	}
-	for _, entry := range entries {
-		if !slices.Contains(except, entry.Name()) {
-			t.Run(entry.Name(), func(t *testing.T) { test(t, filepath.Join(releases, entry.Name())) })
+	for i, entry := range entries {
+		if slices.Contains(except, entry.Name()) {
+			continue
 		}
+		t.Run(entry.Name(), func(t *testing.T) {
+			if i > 0 && i < len(entries)-2 {
+				tier.Long(t)
+			}
+			test(t, filepath.Join(releases, entry.Name()))
+		})
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -158,6 +159,7 @@ func loadUntil(t *testing.T, p *harness.Process, end func()) *harness.Load {
 }
 
 func TestOneDataDirectoryOneProcess(t *testing.T) {
+	tier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	harness.StartDev(t, "-data", dir)

@@ -16,6 +16,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -355,6 +356,7 @@ func TestInfoLeavesALowRateToCommands(t *testing.T) {
 }
 
 func TestPageOfARestrictedTokenIsOneScan(t *testing.T) {
+	tier.Long(t)
 	attack(t, func(s *site, token string) {
 		const foreign = 20_000
 		s.seedKeys("out/", foreign)

@@ -33,9 +33,15 @@ func parse(t *testing.T, name, text string) source {
 	return source{File: file, name: name, text: text, positions: positions}
 }
 
+// parsed has the result of handWrittenFiles, which many tests need. No test of this package is parallel.
+var parsed []source
+
 // handWrittenFiles parses all files that are not generated.
 func handWrittenFiles(t *testing.T) []source {
 	t.Helper()
+	if parsed != nil {
+		return slices.Clone(parsed)
+	}
 	var files []source
 	for _, name := range goFiles(t) {
 		text := must.Value(os.ReadFile(path.Join(root, name)))(t)
@@ -43,7 +49,8 @@ func handWrittenFiles(t *testing.T) []source {
 			files = append(files, file)
 		}
 	}
-	return files
+	parsed = files
+	return slices.Clone(files)
 }
 
 // productFiles parses the hand-written files of the product, without tests and their support.
