@@ -148,6 +148,8 @@ const (
 	PathClock
 	// PathUnavailable is that of replicas which have failed, are slow, or have a full disk.
 	PathUnavailable
+	// PathExpiry is that of a transaction on several keys, of which one has a live value with an expiry.
+	PathExpiry
 
 	// CommitPaths is the number of paths.
 	CommitPaths = iota
@@ -157,6 +159,6 @@ const (
 func (p CommitPath) String() string {
 	return [CommitPaths]string{
 		"one_round", "ranges", "many_keys", "large_value", "replica_sets", "replication_factor", "migration", "forced",
-		"contention", "stale_replica", "clock", "unavailable",
+		"contention", "stale_replica", "clock", "unavailable", "expiry",
 	}[p]
 }

@@ -293,9 +293,9 @@ func tokenOf(lease *coord.State) int64 {
 
 // checkAt is the check of a transaction that judges expiry at now.
 //
-// A check that finds a value newly expired is repeated. A multi-key round may have found that value live, and so comes
-// before this transaction. The read of the value has waited for the round, but the other reads may have missed its
-// changes. The time stays the same, or values that expire one after another would fail every check.
+// A check that finds a value newly expired is repeated. A round of release 0.6.0 may have found that value live, and so
+// comes before this transaction. The read of the value has waited for the round, but the other reads may have missed
+// its changes. The time stays the same, or values that expire one after another would fail every check.
 func (b *batch) checkAt(now time.Time) error {
 	for {
 		err := b.check(now)

@@ -52,13 +52,13 @@
 //
 // # Expiry
 //
-// An expiry changes no version, but orders transactions: one that has found a value live comes before one that finds
-// it expired. The first may be a round that has not stored its changes yet. No read reports the expiry before that
-// round is decided, because the round has promised the key. So the invariant is that a transaction relies on an expiry
-// only if a read has reported it before the transaction's last check began.
+// An expiry changes no version, but orders transactions: one that has found a value live comes before everything that
+// happens after the expiry, although it may commit much later. Locks hide that delay, because reads wait for them.
+// The promises of a round hold back only the reads that find their own key expired. So the invariant is that a
+// transaction takes locks if it finds a live value with an expiry, and has another key of the client.
 //
-// That orders the transactions which see one value on either side of its expiry. It does not order the expiries of
-// different keys: for an undecided round, a value stays live while one that was due later has expired for others.
+// Rounds of release 0.6.0 lack that rule. For their sake, a transaction relies on an expiry only if a read has reported
+// it before the transaction's last check began. That read has waited for any round that has found the value live.
 //
 // # Ranges and leases
 //

@@ -156,7 +156,7 @@ func (b *batch) runRound() error {
 		b.tracePhase(phase, began, obstacleError(result.Obstacle))
 		return b.handleObstacle(d, &result)
 	default:
-		b.leaveClaimsToEnd() // No function has had an outcome, perhaps because the members were too late.
+		b.leaveClaimsToEnd() // No function has had an outcome: the members were too late, or need more keys, or locks.
 	}
 	return nil
 }
@@ -168,7 +168,8 @@ func (e obstacleError) Error() string {
 	return "no commit in one round: " + coord.CommitPath(e).String()
 }
 
-// decideInRound is decide for the states that have come with the promises of a round.
+// decideInRound is decide for the states that have come with the promises of a round. The result is also nil if the
+// batch turns out to need locks.
 func (b *batch) decideInRound(found []coord.State, now time.Time) *decision {
 	b.m.count(&b.m.stats.Attempts, 1)
 	bytes := 0
@@ -179,7 +180,61 @@ func (b *batch) decideInRound(found []coord.State, now time.Time) *decision {
 		bytes += len(found[i].Value)
 	}
 	b.m.store.Charge(b.tenant, bytes)
-	return b.decide(now)
+
+	// See "Expiry" in the package comment. How far away the expiry is does not matter: an outage can delay any commit.
+	expiring := func(k *key) bool { return k.state.Exists && k.state.Expires != 0 && k.guardsOtherKeys() }
+	if slices.ContainsFunc(b.keys, expiring) {
+		b.rounds.obstacle = coord.PathExpiry
+		return nil
+	}
+
+	d := b.decide(now)
+	if d != nil && d.passesOnExpiringValue() {
+		d.unmarkCommitting()
+		b.rounds.obstacle = coord.PathExpiry
+		return nil
+	}
+	return d
+}
+
+// guardsOtherKeys reports whether a member has this key and another one, and both are keys of the client.
+func (k *key) guardsOtherKeys() bool {
+	if coord.IsInternalKey(k.name) {
+		return false
+	}
+	for _, tx := range k.users {
+		for name := range tx.keys {
+			if name != k.name && !coord.IsInternalKey(name) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// passesOnExpiringValue reports whether a member may have found a value with an expiry that an earlier member has set,
+// in a key that guardsOtherKeys. Both members then come before that expiry, as if the value had been stored already.
+func (d *decision) passesOnExpiringValue() bool {
+	for i, o := range d.outcomes {
+		for name, change := range o.changes {
+			usesKey := func(later outcome) bool {
+				_, uses := later.member.keys[name]
+				return uses
+			}
+			expires := change.State().Expires != 0
+			if expires && slices.ContainsFunc(d.outcomes[i+1:], usesKey) && d.b.key(name).guardsOtherKeys() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// unmarkCommitting undoes markCommitting for a decision that has had no effect.
+func (d *decision) unmarkCommitting() {
+	for _, o := range d.outcomes {
+		o.member.unmarkCommitting()
+	}
 }
 
 // completeRound ends the members whose changes a round has committed, with a version for all keys.
@@ -216,9 +271,7 @@ func (b *batch) handleRoundInDoubt(d *decision, err error) error {
 // handleObstacle decides how the batch goes on after a round that has had no effect. d is nil if no function has run.
 func (b *batch) handleObstacle(d *decision, result *protocol.MultiKeyResult) error {
 	if d != nil {
-		for _, o := range d.outcomes {
-			o.member.unmarkCommitting()
-		}
+		d.unmarkCommitting()
 	}
 
 	if result.Obstacle == coord.PathLargeValue && b.worthSplitting() {

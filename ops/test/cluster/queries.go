@@ -80,13 +80,19 @@ func (w *queryWorkload) newKey() string { return w.prefix + pick(w.Rand, w.tags)
 // createIndexes creates the indexes that a coordinator lacks. It fails until an upgrade is finished.
 func (w *queryWorkload) createIndexes(ctx context.Context, e *engine.Coordinator) (err error) {
 	for _, x := range w.indexes {
-		if !slices.ContainsFunc(e.Indexes.Known(), x.Equal) {
-			ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // The other coordinators are not awaited.
-			err = errors.Join(err, e.Indexes.Create(ctx, x))
-			cancel()
-		}
+		err = errors.Join(err, createIndex(ctx, e, x))
 	}
 	return err
+}
+
+// createIndex creates an index, unless the coordinator knows it.
+func createIndex(ctx context.Context, e *engine.Coordinator, x coord.Index) error {
+	if slices.ContainsFunc(e.Indexes.Known(), x.Equal) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond) // The other coordinators are not awaited.
+	defer cancel()
+	return e.Indexes.Create(ctx, x)
 }
 
 // changeIndexes sometimes deletes an index, and otherwise brings the deleted ones back.

@@ -7,6 +7,9 @@ package mutant
 // Planted is the bug that is active in a patched product. A Test sets Planted while nothing else runs.
 var Planted Bug
 
+// OldRounds makes multi-key rounds ignore live values with an expiry, as those of release 0.6.0 do.
+var OldRounds bool
+
 // Bug is one bug that can be planted. Its value is a sentence that says what goes wrong.
 type Bug string
 
@@ -240,6 +243,8 @@ const (
 	PromiseEndsWithRelease Bug = "a multi-key promise makes no promise for each key"
 	RoundTrustsHighest     Bug = "a transaction builds on a version that only a minority holds"
 	RoundTrustsExpired     Bug = "a transaction reports an expiry while an update may extend it"
+	RoundOutlastsExpiry    Bug = "a transaction with a live, expiring value and another key commits in one round"
+	BatchOutlastsExpiry    Bug = "a round overlooks an expiry that an earlier member of its batch has set"
 	AcceptsSome            Bug = "a replica accepts a round of which it stores only some versions"
 	TornAccept             Bug = "a node stores the versions of one round in two commits"
 	ReleasesAtAccept       Bug = "an accept ends its multi-key promise"
