@@ -121,7 +121,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
 		Permit: state.Tenants.ResolvePermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
 	})
-	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: c.Transactions.Settle}
+	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: c.Transactions.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,

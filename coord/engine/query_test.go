@@ -220,11 +220,14 @@ func TestQuery_CostFollowsTheResult(t *testing.T) {
 		for want, req := range map[coord.QueryCost]coord.QueryRequest{
 			{Visited: 10, Bytes: 10 * size}: {Where: `{"a":1}`, Limit: 10, Values: true, Reverse: true},
 			{Visited: 25}:                   {Where: `{"a":1,"b":{"<":150}}`, Count: true},
-			{Visited: 30, Bytes: 30 * size}: {Where: `{"a":1,"c":1}`, Count: true, Limit: 1, MaxVisited: 30},
+			{Visited: 30, Bytes: 30 * size}: {Where: `{"a":1,"c":1}`, Count: true, Budget: coord.Work{Names: 30}},
 			{}:                              {Where: `{"a":{"in":[]}}`},
 		} {
-			if got := must.Value(d.page(req))(t).Cost; got != want {
-				t.Errorf("%s costs %+v, want %+v", req.Where, got, want)
+			got := must.Value(d.page(req))(t).Cost
+			entries := got.Bytes - want.Bytes
+			got.Bytes = want.Bytes
+			if got != want || entries < want.Visited*len("d/1") || entries > want.Visited*size {
+				t.Errorf("%s costs %+v and %d bytes of entries, want %+v", req.Where, got, entries, want)
 			}
 		}
 	})

@@ -172,6 +172,7 @@ type Pass struct {
 	// granted marks one operation of a request with several keys.
 	// The request (Grant) counts as in flight, not this Pass.
 	granted bool
+	paced   bool // paced is set if the operation may have waited for the tenant's rates.
 }
 
 // InFlight returns how many operations are in flight.
@@ -272,10 +273,11 @@ func (l *Limiter) Leave(p Pass, found int, failure error) {
 const tookAWhile = 50 * time.Millisecond
 
 // used returns the share of the timeout that an operation has used, in 1024ths (see whole). The result is -1 if the
-// duration says nothing about overload: after a rejection, a missing quorum, or an early cancellation.
+// duration says nothing about overload: after pacing, a rejection, a missing quorum, or an early cancellation.
 func (p *Pass) used(now int64, failure error) int64 {
 	took := now - p.began
 	switch {
+	case p.paced:
 	case failure == nil, errors.Is(failure, coord.ErrKeyNotFound):
 		return min(took*whole/max(p.due-p.began, 1), whole)
 	case took >= int64(tookAWhile) && errors.Is(failure, coord.ErrDeadlineExceeded) &&

@@ -10,7 +10,7 @@ import (
 )
 
 // NamesPerOperation is how many scanned names count as one operation in a tenant's rate.
-const NamesPerOperation = 25
+const NamesPerOperation = coord.NamesPerOperation
 
 // A scan is charged afterwards, so the size of a page and the number of pages at once together bound a tenant's debt.
 const (
@@ -47,8 +47,13 @@ func (l *Limiter) AwaitScanSlot(p *Pass) (names int, free func(), err error) {
 		return 0, nil, reject(ErrRate, retry, "the tenant's limit is %d operations per second", perSecond)
 	}
 
+	return pageNames(perSecond), func() { <-slots }, nil
+}
+
+// pageNames returns how many names one page may visit, at a limit of operations per second.
+func pageNames(perSecond int64) int {
 	affordable := min(float64(perSecond)*pageTime.Seconds()*NamesPerOperation, math.MaxInt32)
-	return max(int(affordable), minPageNames), func() { <-slots }, nil
+	return max(int(affordable), minPageNames)
 }
 
 // newScanSlots returns the semaphore of AwaitScanSlot for a limit of operations per second, or nil for coord.NoLimit.
@@ -114,11 +119,16 @@ func (l *Limiter) chargeNames(id string, names int) {
 		return
 	}
 	t.used.Store(now)
+	t.operations.spend(t.operationsFor(names), time.Now())
+}
 
-	// The remainder is carried over, or many short scans would be free.
+// operationsFor converts scanned names to operations. The remainder is carried over, or many short scans would be free.
+// The caller holds t.mu.
+func (t *tenant) operationsFor(names int) int {
 	t.names += names
-	t.operations.spend(t.names/NamesPerOperation, time.Now())
+	operations := t.names / NamesPerOperation
 	t.names %= NamesPerOperation
+	return operations
 }
 
 // Delay returns how long it takes until a tenant's rate permits a number of operations at once, if nothing more is

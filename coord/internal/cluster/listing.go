@@ -27,6 +27,8 @@ type MemberScan struct {
 	// CanFallBack makes Page fail with coord.ErrIndexIncomplete, instead of waiting until enough nodes
 	// have their index.
 	CanFallBack bool
+	// Refused, unless nil, reports whether a node has refused a page, and would do so again. Page then does not retry.
+	Refused func() bool
 
 	scope           scanScope
 	fullyReplicated bool
@@ -88,7 +90,8 @@ func (v *View) intact(peers []*Peer) []*Peer {
 func (s *MemberScan) Page(ctx context.Context, req coord.ListRequest) ([]ScanResponse, error) {
 	for ends := time.Now().Add(protocol.RetryLimit); ; {
 		responses, err := s.try(ctx, req)
-		if !errors.Is(err, coord.ErrNoQuorum) || time.Now().After(ends) {
+		refused := s.Refused != nil && s.Refused()
+		if !errors.Is(err, coord.ErrNoQuorum) || refused || time.Now().After(ends) {
 			return responses, err
 		}
 		if !backoff.Sleep(ctx, protocol.PollMax) {

@@ -57,6 +57,7 @@ type RecordArguments struct {
 type Response struct {
 	Held         *coord.Version
 	Valued       bool
+	Omitted      bool
 	Age          time.Duration
 	LowWaterMark int64
 	Undecided    int64
@@ -73,6 +74,7 @@ func ResponseTo(call *coord.Call) Response {
 	return Response{
 		Held:         &call.Held,
 		Valued:       call.Valued,
+		Omitted:      call.Omitted,
 		Age:          call.Age,
 		LowWaterMark: call.LowWaterMark,
 		Undecided:    call.Undecided,

@@ -92,6 +92,8 @@ type ReadOptions struct {
 	Transfer    *Transfer // Transfer, unless nil, receives the whole version found, and may supply a version to import.
 	// HeadOnly makes the read fetch only the version's metadata, unless the value is needed to repair a replica.
 	HeadOnly bool
+	// A nonzero MaxValue turns the read into one with HeadOnly if the value has more bytes (see Transfer.Omitted).
+	MaxValue int
 	// Priority asks requests that began later to leave the key alone. The asked replicas remember it for PriorityFor.
 	Priority    coord.Priority
 	PriorityFor time.Duration
@@ -111,6 +113,7 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 	r.awaitRepair = options.AwaitRepair
 	r.transfer = options.Transfer
 	r.headOnly = options.HeadOnly
+	r.maxValue = options.MaxValue
 	r.priority = options.Priority
 	r.priorityFor = options.PriorityFor
 	if !options.At.IsZero() {
@@ -280,6 +283,10 @@ func (r *Read) askReply(i int, resp *Response, now Instant, fx *Effects) {
 	r.asks.tally.ack(i)
 	r.undecided = max(r.undecided, resp.Undecided)
 	r.oldestPriority = r.oldestPriority.Older(resp.Priority)
+	if resp.Omitted && r.maxValue > 0 {
+		r.askedForValue = r.askedForValue.without(i) // Otherwise the version would pass for one with an empty value.
+		r.headOnly = true
+	}
 
 	switch r.stage {
 	case readAsking:

@@ -12,6 +12,7 @@ type Transfer struct {
 	// and may write back into the disk space that a full replica keeps free (see reserveFor).
 	Awaited bool
 	Version coord.Version
+	Omitted bool // Omitted is set if Version lacks its value.
 	Sent    bool // Sent is set if the read has written the version that it found to a replica, or has run Paxos.
 	// Complete is set if the read has tried all replicas, and none has responded with a version above the result.
 	Complete bool
@@ -24,6 +25,7 @@ type Transfer struct {
 func (r *Read) fillTransfer() {
 	t := r.transfer
 	t.Version = r.best
+	t.Omitted = !r.hasValue
 	t.Sent = r.repairs.asked != 0 || r.proposer != nil
 	// A read that has run Paxos never reports stale replicas, because hints bring those replicas up to date.
 	t.Stale = r.best.Exists() && r.proposer == nil && r.stale() != 0

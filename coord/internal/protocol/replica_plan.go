@@ -27,6 +27,7 @@ type ReplicaPlan struct {
 	// priority is sent with reads, and asks requests that began later to leave the key alone for priorityFor.
 	priority    coord.Priority
 	priorityFor time.Duration
+	maxValue    int // maxValue is ReadOptions.MaxValue.
 
 	// The remaining fields belong to one ring, and Place replaces them.
 	Epoch   uint64

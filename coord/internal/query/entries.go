@@ -22,6 +22,8 @@ type indexScan struct {
 	placed map[string]candidate
 	// excess is the last page that a node has refused because it has too many opaque keys.
 	excess atomic.Pointer[coord.ScanPage]
+	// lockWaits counts how often the page has waited for locks, and asked the nodes again.
+	lockWaits int
 }
 
 func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
@@ -31,16 +33,17 @@ func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
 		entries, err := cluster.Ask(ctx, v, peer, coord.IndexRequest{ListRequest: req, Index: id, Fixed: p.plan.fixed})
 		if entries.MoreOpaque {
 			s.excess.Store(new(entries))
-			return coord.ScanPage{Visited: entries.Visited}, errTooManyOpaque
+			return coord.ScanPage{}, errTooManyOpaque
 		}
 		return entries, err
 	}
+	s.members.Refused = func() bool { return s.excess.Load() != nil }
 	return s
 }
 
 // next is the source of a page.
 func (s *indexScan) next(ctx context.Context, after string, limit int) (result stretch, err error) {
-	responses, err := s.askNodes(ctx, s.request(after, limit))
+	responses, shown, err := s.askNodes(ctx, s.request(after, limit))
 	if err != nil {
 		return result, err
 	}
@@ -49,11 +52,12 @@ func (s *indexScan) next(ctx context.Context, after string, limit int) (result s
 		result.end = end.Key
 	}
 
-	shown := s.newEvidence(responses)
 	if err := s.placeOpaque(ctx, shown); err != nil {
 		return result, err
 	}
-	result.candidates = s.judge(ctx, found, shown)
+	if result.candidates, err = s.judge(ctx, found, shown); err != nil {
+		return result, err
+	}
 	s.insertPlaced(&result, after)
 	return result, nil
 }
@@ -67,34 +71,81 @@ func (s *indexScan) request(after string, limit int) coord.ListRequest {
 		req.After = &coord.Position{Keyspace: req.Keyspace, Key: after}
 	}
 	if s.needsValues() {
-		req.ValueBytes = stretchValueBytes
+		req.ValueBytes = max(min(stretchValueBytes, s.budget.bytesLeft()/2), 1) // A node may send double.
 	}
 	return req
 }
 
-// askNodes returns the pages of a quorum of every key's replicas.
-func (s *indexScan) askNodes(ctx context.Context, req coord.ListRequest) ([]cluster.ScanResponse, error) {
-	for attempt := 1; ; attempt++ {
-		before := s.members.Visited()
-		responses, err := s.members.Page(ctx, req)
-		s.cost.Visited += s.members.Visited() - before
-
-		excess := s.excess.Swap(nil)
-		if excess == nil || !errors.Is(err, coord.ErrNoQuorum) || attempt == maxOpaqueAttempts {
-			return responses, err
+// askNodes returns the pages of a quorum of every key's replicas, and the opaque keys in them.
+//
+// If large transactions hold many keys, it is cheaper to wait for their end and to ask again than to read each key.
+func (s *indexScan) askNodes(ctx context.Context, req coord.ListRequest) ([]cluster.ScanResponse, *evidence, error) {
+	for {
+		responses, excess, err := s.askOnce(ctx, req)
+		var locked []string
+		switch {
+		case err == nil:
+			shown := s.newEvidence(responses)
+			locked = lockedKeys(shown.unplaced())
+			if len(locked) <= maxReadsAtOnce || s.lockWaits >= optionalLockWaits {
+				return responses, shown, nil
+			}
+		case excess == nil || !errors.Is(err, coord.ErrNoQuorum) || s.lockWaits >= maxLockWaits:
+			return nil, nil, err
+		default:
+			locked = lockedKeys(excess.Opaque)
+			if len(locked) == 0 {
+				return nil, nil, s.errTooCrowded()
+			}
 		}
-		if err := s.endLocks(ctx, excess.Opaque); err != nil {
-			return nil, err
+
+		if err := s.awaitLocks(ctx, locked); err != nil {
+			return nil, nil, err
 		}
 	}
 }
 
+// askOnce asks the nodes for a page, and spends what they send besides values. excess is nil unless a node has refused.
+func (s *indexScan) askOnce(
+	ctx context.Context, req coord.ListRequest,
+) (responses []cluster.ScanResponse, excess *coord.ScanPage, err error) {
+	before := s.members.Visited()
+	responses, err = s.members.Page(ctx, req)
+	s.budget.visit(s.members.Visited() - before)
+
+	// As with the names, the tenant pays for one copy of the bytes, however many replicas send them.
+	bytes := 0
+	for i := range responses {
+		bytes += nameBytes(&responses[i].Page)
+	}
+	s.budget.receive(bytes / max(min(len(responses), s.tenant.ReplicationFactor), 1))
+
+	excess = s.excess.Swap(nil)
+	if excess != nil {
+		s.budget.visitInVain(excess.Visited)
+		s.budget.receive(nameBytes(excess))
+	}
+	return responses, excess, err
+}
+
+// nameBytes returns the size of the entries and of the opaque keys in a node's page.
+func nameBytes(page *coord.ScanPage) (bytes int) {
+	for i := range page.Items {
+		bytes += len(page.Items[i].Position.Key)
+	}
+	for _, key := range page.Opaque {
+		bytes += len(key.Key)
+	}
+	return bytes
+}
+
 // judge turns the merged entries into candidates.
-func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *evidence) []candidate {
+func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *evidence) ([]candidate, error) {
 	now := s.Cluster.Clock.Wall()
 	candidates := make([]candidate, len(found))
 	var lacking []*cluster.FoundKey
 	var lackingAt []int
+	lackingBytes := 0
 
 	for i := range found {
 		entry := &found[i]
@@ -118,19 +169,24 @@ func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *
 			c.state = rejected
 		case entry.Valued || !s.needsValues():
 			s.trust(c, entry.Value)
-		case entry.LacksShortValue():
+		case entry.LacksShortValue() && lackingBytes < s.budget.bytesLeft():
+			lackingBytes += c.Size
 			entry.Key = c.key
 			lacking = append(lacking, entry)
 			lackingAt = append(lackingAt, i)
 		}
 	}
 
-	// A value belongs to its entry's version. If the key has changed since, or the value is long, it stays unread.
+	// A value belongs to its entry's version. If the key has changed since, or the value is long or beyond the budget,
+	// it stays unread.
+	if err := s.reserve(lackingBytes); err != nil {
+		return nil, err
+	}
 	s.members.FetchValues(ctx, lacking)
 	for i, entry := range lacking {
 		if entry.Valued {
 			s.trust(&candidates[lackingAt[i]], entry.Value)
 		}
 	}
-	return candidates
+	return candidates, nil
 }

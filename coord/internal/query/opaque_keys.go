@@ -18,7 +18,7 @@ import (
 type evidence struct {
 	scan      *indexScan
 	responses []cluster.ScanResponse
-	opaque    []coord.Position           // opaque has each opaque key once.
+	opaque    []coord.OpaqueKey          // opaque has each opaque key once.
 	opaqueOn  map[string][]*cluster.Peer // opaqueOn has the nodes on which a key is opaque.
 }
 
@@ -30,7 +30,7 @@ func (s *indexScan) newEvidence(responses []cluster.ScanResponse) *evidence {
 				e.opaqueOn = map[string][]*cluster.Peer{}
 			}
 			if !e.isOpaque(key.Key) {
-				e.opaque = append(e.opaque, key.Position)
+				e.opaque = append(e.opaque, key)
 			}
 			e.opaqueOn[key.Key] = append(e.opaqueOn[key.Key], responses[i].Peer)
 		}
@@ -59,37 +59,55 @@ func (e *evidence) quorumWithout(nodes []*cluster.Peer, token ring.Token) bool {
 	return e.scan.members.View.HasQuorumsIn(e.scan.tenant, ring.Span{First: token, Last: token}, others)
 }
 
-// placeOpaque reads the opaque keys, and so learns their places. If a key is not opaque on a quorum, the entries of
+// unplaced returns the opaque keys that the page has yet to read. If a key is not opaque on a quorum, the entries of
 // that quorum tell its place.
-func (s *indexScan) placeOpaque(ctx context.Context, shown *evidence) error {
-	var unplaced []candidate
-	unknown := coord.KeyMetadata{Size: coord.UnknownSize}
-	for _, key := range shown.opaque {
-		if _, placed := s.placed[key.Key]; !placed && !shown.quorumWithout(shown.opaqueOn[key.Key], key.Token) {
-			unplaced = append(unplaced, candidate{key: key.Key, KeyMetadata: unknown})
+func (e *evidence) unplaced() (keys []coord.OpaqueKey) {
+	for _, key := range e.opaque {
+		if _, placed := e.scan.placed[key.Key]; !placed && !e.quorumWithout(e.opaqueOn[key.Key], key.Token) {
+			keys = append(keys, key)
 		}
 	}
-	if len(unplaced) > 0 && s.placed == nil {
+	return keys
+}
+
+// placeOpaque reads the opaque keys, and so learns their places. It leaves the page at least half of its budget, or a
+// page with many such keys would hardly advance.
+func (s *indexScan) placeOpaque(ctx context.Context, shown *evidence) error {
+	var unplaced []candidate
+	for _, key := range shown.unplaced() {
+		unplaced = append(unplaced, candidate{key: key.Key, KeyMetadata: coord.KeyMetadata{Size: coord.UnknownSize}})
+	}
+	if len(unplaced) == 0 {
+		return nil
+	}
+	if s.placed == nil {
 		s.placed = map[string]candidate{}
 	}
 
 	for len(unplaced) > 0 {
-		window := s.nextReads(unplaced)
-		if err := s.read(ctx, window); err != nil {
+		if err := s.budget.renew(ctx, len(unplaced)); err != nil {
+			return fmt.Errorf("%s must read %d more keys that are locked or crowded: %w", s.index, len(unplaced), err)
+		}
+		if err := s.read(ctx, s.nextReads(unplaced)); err != nil {
 			return err
 		}
-		for _, c := range window {
-			if len(c.value) > coord.ShortValueBytes {
-				// The values of all opaque keys together could fill the memory.
-				// Few of them reach the page, and are read again.
-				c.value = nil
-				c.state = unread
-			}
-			s.placed[c.key] = *c
-		}
-		unplaced = unplaced[len(window):]
+		unplaced = slices.DeleteFunc(unplaced, s.keepPlace)
 	}
-	return nil
+	return s.budget.renew(ctx, 0)
+}
+
+// keepPlace keeps the place of an opaque key, and reports false instead if that key is still unread.
+func (s *indexScan) keepPlace(c candidate) bool {
+	if c.state == unread {
+		return false
+	}
+	if len(c.value) > coord.ShortValueBytes {
+		// The values of all opaque keys together could fill the memory. Few of them reach the page, and are read again.
+		c.value = nil
+		c.state = unread
+	}
+	s.placed[c.key] = c
+	return true
 }
 
 // insertPlaced adds the opaque keys that belong into a stretch, which begins after a name.
@@ -114,23 +132,45 @@ func (s *indexScan) insertPlaced(into *stretch, after string) {
 var errTooManyOpaque = fmt.Errorf("%w: more than %d keys of the prefix are locked or crowded",
 	coord.ErrReplicaRejected, coord.MaxOpaqueKeys)
 
-// maxOpaqueAttempts limits how often a page without a deadline asks nodes that have too many opaque keys.
-const maxOpaqueAttempts = 16
+// errTooCrowded is the error of a query whose nodes have too many opaque keys, of which none is locked.
+func (s *indexScan) errTooCrowded() error {
+	return fmt.Errorf("%w: %s cannot serve this prefix, because %d or more of its keys have arrays of over %d "+
+		"elements; shorten those, or set scan",
+		coord.ErrIndexNotFound, s.index, coord.MaxOpaqueKeys, term.MaxElements)
+}
 
-// endLocks reads the locked keys of a node that has too many opaque keys.
-// That also ends the locks of dead coordinators.
-func (s *indexScan) endLocks(ctx context.Context, keys []coord.OpaqueKey) error {
-	var locked []coord.KeyVersion
+const (
+	// optionalLockWaits is how often a page waits for locks before it reads the locked keys instead. New transactions
+	// may keep replacing the old ones.
+	optionalLockWaits = 3
+	// maxLockWaits is how often it waits while the nodes refuse to name all opaque keys.
+	maxLockWaits = 16
+)
+
+func lockedKeys(keys []coord.OpaqueKey) (locked []string) {
 	for _, key := range keys {
 		if key.Locked {
-			locked = append(locked, coord.KeyVersion{Key: key.Key, Undecided: true})
+			locked = append(locked, key.Key)
 		}
 	}
-	if len(locked) == 0 {
-		return fmt.Errorf("%w: %s cannot serve this prefix, because %d or more of its keys have arrays of over %d "+
-			"elements; shorten those, or set scan",
-			coord.ErrIndexNotFound, s.index, coord.MaxOpaqueKeys, term.MaxElements)
+	return locked
+}
+
+// awaitLocks reads a sample of some locked keys, and so waits until their transactions have ended. The locks of a dead
+// coordinator end only by such a read, so each call of a page takes a sample that is four times as large as the last.
+func (s *indexScan) awaitLocks(ctx context.Context, locked []string) error {
+	s.lockWaits++
+	sample := make([]coord.KeyVersion, min(1<<(2*s.lockWaits), len(locked)))
+	for i := range sample {
+		// A transaction unlocks its keys in order, so the sample ends with the last one.
+		sample[i] = coord.KeyVersion{Key: locked[(i+1)*len(locked)/len(sample)-1], Undecided: true}
 	}
-	s.cost.Reads += len(locked)
-	return s.Settle(ctx, s.Tenant, locked, true)
+	if err := s.budget.renew(ctx, len(sample)); err != nil {
+		return fmt.Errorf("%s must wait for %d keys that are locked: %w", s.index, len(locked), err)
+	}
+
+	s.budget.read(len(sample))
+	const noValues = 1
+	_, err := s.Settle(ctx, s.Tenant, sample, noValues)
+	return err
 }

@@ -9,21 +9,17 @@ import (
 	"github.com/pairdb/coordinator/coord/term"
 )
 
-// A page ends early, with a cursor, once it has cost one of these amounts.
 const (
-	maxVisited      = 10_000
-	maxReads        = 1024
-	maxFetchedBytes = 16 << 20
-	maxTime         = 250 * time.Millisecond // maxTime counts from the end of the first scan.
-)
-
-const (
+	// maxTime ends a page early, with a cursor. It counts from the end of the first scan.
+	maxTime = 250 * time.Millisecond
 	// maxPageBytes limits the keys and values of a page with several keys, and the values that are read at once.
 	maxPageBytes = 3 << 20
 	// maxReadsAtOnce limits the concurrent reads of one page.
 	maxReadsAtOnce = 32
 	// maxStretch limits the entries or names of one scan.
 	maxStretch = 4096
+	// firstSizeToCome is the size that is assumed of an unknown value, until the page has read some.
+	firstSizeToCome = 64 << 10
 )
 
 // stretch is a part of the query's order, of which every match is among the candidates.
@@ -61,14 +57,15 @@ type page struct {
 	document term.Document
 
 	result coord.QueryPage
-	bytes  int // bytes is the size of the keys and values in the result.
+	bytes  int    // bytes is the size of the keys and values in the result.
+	last   string // last is the name of the last candidate in the result.
 
 	ends       time.Time // ends is when maxTime is over. It is zero during the first scan.
 	sizeToCome int       // sizeToCome is the size that is assumed of an unknown value.
 }
 
 func (q *query) newPage(plan *plan) *page {
-	p := &page{query: q, plan: plan, fields: q.filter.Fields(), sizeToCome: maxPageBytes}
+	p := &page{query: q, plan: plan, fields: q.filter.Fields(), sizeToCome: firstSizeToCome}
 	if plan != nil {
 		p.fields = append(p.fields, plan.free...)
 	}
@@ -77,11 +74,6 @@ func (q *query) newPage(plan *plan) *page {
 
 func (p *page) room() int { return min(max(p.Limit, 1), coord.MaxScanPage) - p.result.Count }
 
-// visitsLeft returns how many more entries or names the page may visit.
-func (p *page) visitsLeft() int {
-	return min(cmp.Or(p.MaxVisited, maxVisited), maxVisited) - p.cost.Visited
-}
-
 // filters reports whether a committed candidate can still be rejected by its value.
 func (p *page) filters() bool { return p.plan == nil || len(p.plan.rest) > 0 }
 
@@ -89,9 +81,7 @@ func (p *page) returnsValues() bool { return p.Values && !p.Count }
 
 func (p *page) needsValues() bool { return p.filters() || p.returnsValues() }
 
-func (p *page) exhausted() bool {
-	return p.cost.Reads >= maxReads || p.cost.Bytes >= maxFetchedBytes || time.Now().After(p.ends)
-}
+func (p *page) exhausted() bool { return p.budget.usedUp() || time.Now().After(p.ends) }
 
 // fill takes stretches until the page is full, or has cost too much. The limit applies last, so stale entries and
 // filters can make a page short, but never end a query.
@@ -101,8 +91,11 @@ func (p *page) fill(ctx context.Context, next source) (coord.QueryPage, error) {
 		after = p.After.Name
 	}
 
-	for limit := p.room(); ; {
-		s, err := next(ctx, after, max(min(limit, maxStretch, p.visitsLeft()), 1))
+	wanted := p.room()
+	visitedBefore := p.budget.cost.Visited // An earlier attempt at the page may have failed.
+	for seen := 0; ; {
+		affordable := p.budget.affordableEntries(seen, p.needsValues())
+		s, err := next(ctx, after, max(min(wanted, maxStretch, affordable), 1))
 		if err != nil {
 			return coord.QueryPage{}, err
 		}
@@ -121,18 +114,23 @@ func (p *page) fill(ctx context.Context, next source) (coord.QueryPage, error) {
 			return p.endAfter(s.candidates[taken-1].name), nil
 		case s.end == "":
 			return p.result, nil
-		case p.room() == 0 || p.visitsLeft() <= 0 || p.exhausted():
+		case p.room() == 0 || p.exhausted() || p.budget.cost.Visited >= maxVisited:
 			return p.endAfter(s.end), nil
 		}
 
 		// The next stretch is twice as long as one that would fill the page, if the same share were left out again.
 		after = s.end
-		limit = 2 * p.room() * (1 + p.cost.Visited/(p.result.Count+1))
+		seen = p.budget.cost.Visited - visitedBefore
+		wanted = 2 * p.room() * (1 + seen/(p.result.Count+1))
 	}
 }
 
-// endAfter returns the result, with a cursor after a name.
+// endAfter returns the result, with a cursor after a name. A full page ends after its last key instead. Applications
+// give that cursor to their users, and a name has the key and the ordered fields of a value that may not match.
 func (p *page) endAfter(name string) coord.QueryPage {
+	if p.room() == 0 {
+		name = p.last
+	}
 	p.result.Next = &coord.QueryCursor{Query: p.hash, Name: name}
 	if p.plan != nil {
 		p.result.Next.Index = p.plan.index.ID()
@@ -145,7 +143,7 @@ func (p *page) endAfter(name string) coord.QueryPage {
 func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err error) {
 	for i := range candidates {
 		c := &candidates[i]
-		if c.state == unread {
+		for c.state == unread { // A value that is larger than expected needs a second read.
 			if !p.fits(c) || (i > 0 && p.exhausted()) {
 				return i, nil
 			}
@@ -176,6 +174,7 @@ func (p *page) fits(c *candidate) bool {
 func (p *page) add(c *candidate) {
 	r := &p.result
 	r.Count++
+	p.last = c.name
 	if p.Count {
 		return
 	}
@@ -189,7 +188,7 @@ func (p *page) add(c *candidate) {
 
 // trust decides a candidate whose metadata and value are those of a committed, live version.
 func (p *page) trust(c *candidate, value []byte) {
-	p.cost.Bytes += len(value)
+	p.budget.receive(len(value))
 	if p.filters() && !p.matches(value) {
 		c.state = rejected
 		return
@@ -209,37 +208,58 @@ func (p *page) matches(value []byte) bool {
 	return p.document.Read(value, p.fields) && p.filter.Matches(&p.document)
 }
 
-// nextReads returns the first unread candidates, as many as can be read at once.
-func (p *page) nextReads(candidates []candidate) (window []*candidate) {
-	bytes := 0
-	for i := 0; i < len(candidates) && len(window) < maxReadsAtOnce; i++ {
+// window is some candidates that are read at once.
+type window struct {
+	candidates []*candidate
+	maxValue   int // maxValue is the size up to which each read fetches its value.
+}
+
+// bytes returns the memory that the values of the reads can take.
+func (w *window) bytes() int { return len(w.candidates) * w.maxValue }
+
+// nextReads returns the first unread candidates, as many as can be read at once, and at least one.
+func (p *page) nextReads(candidates []candidate) (w window) {
+	most := max(min(maxReadsAtOnce, p.budget.readsLeft()), 1)
+	room := min(maxPageBytes, p.budget.bytesLeft())
+	for i := 0; i < len(candidates) && len(w.candidates) < most; i++ {
 		c := &candidates[i]
 		if c.state != unread {
 			continue
 		}
-		if c.Size == coord.UnknownSize {
-			bytes += p.sizeToCome
-		} else {
-			bytes += c.Size
+		size := c.Size
+		if size == coord.UnknownSize {
+			size = p.sizeToCome
 		}
-		if len(window) > 0 && bytes > maxPageBytes {
+
+		// A value may have grown a little since a node has told its size.
+		maxValue := max(w.maxValue, min(size+size/8, coord.MaxValueBytes), coord.ShortValueBytes)
+		if len(w.candidates) > 0 && (len(w.candidates)+1)*maxValue > room {
 			break
 		}
-		window = append(window, c)
+		w = window{append(w.candidates, c), maxValue}
 	}
-	return window
+	return w
 }
 
-// read decides some candidates by quorum reads. One without a name gets it from its value.
-func (p *page) read(ctx context.Context, window []*candidate) error {
-	found := make([]coord.KeyVersion, len(window))
-	for i, c := range window {
+// read decides some candidates by quorum reads. One without a name gets it from its value. A candidate whose value is
+// larger than expected stays unread, with a size that any value fits into.
+func (p *page) read(ctx context.Context, w window) error {
+	if err := p.reserve(w.bytes()); err != nil {
+		return err
+	}
+	found := make([]coord.KeyVersion, len(w.candidates))
+	for i, c := range w.candidates {
 		found[i] = coord.KeyVersion{Key: c.key, Undecided: true}
 	}
+	limit := w.maxValue
+	if limit == coord.MaxValueBytes {
+		limit = 0 // A collection may be stored in more bytes, and must not be read again and again.
+	}
+
 	// A read trusts an expiry that lies before its start. A later one may have been extended meanwhile.
 	began := p.Cluster.Clock.Wall()
-	p.cost.Reads += len(window)
-	err := p.Settle(ctx, p.Tenant, found, false)
+	p.budget.read(len(found))
+	omitted, err := p.Settle(ctx, p.Tenant, found, limit)
 
 	bytes := 0
 	p.sizeToCome /= 2 // The window for unknown values doubles, as long as they turn out to be small.
@@ -247,22 +267,29 @@ func (p *page) read(ctx context.Context, window []*candidate) error {
 		bytes += len(found[i].Version.Value)
 		p.sizeToCome = max(p.sizeToCome, len(found[i].Version.Value))
 	}
-	p.cost.Bytes += bytes
+	p.budget.receive(bytes)
 	if err != nil {
 		return err
 	}
 
 	decideAll := func() {
-		for i, c := range window {
-			p.decide(c, &found[i].Version, began)
+		for i, c := range w.candidates {
+			if omitted[i] && found[i].Version.Live(began) {
+				c.Size = coord.MaxValueBytes
+			} else {
+				p.decide(c, &found[i].Version, began)
+			}
 		}
 	}
 	if deadline, ok := ctx.Deadline(); ok && p.Scheduler != nil && bytes > coord.CheapBytes {
-		return p.Scheduler.Compute(ctx, p.Tenant, deadline, bytes, decideAll)
+		return p.Scheduler.Compute(ctx, p.Tenant, deadline, 0, decideAll) // The values' memory is reserved.
 	}
 	decideAll()
 	return nil
 }
+
+// reserve makes sure that the tenant has the memory for some bytes that are about to be fetched, beside the result.
+func (p *page) reserve(bytes int) error { return p.budget.account.Reserve(p.bytes + bytes) }
 
 // decide gives a candidate the version that a read has found.
 func (p *page) decide(c *candidate, v *coord.Version, now time.Time) {

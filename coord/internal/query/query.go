@@ -2,6 +2,7 @@
 //
 // The indexes are local, as in Cassandra: each node indexes the versions that it holds, and a query is a listing in
 // another order. plan.go chooses the index, entries.go merges the pages of the nodes, and page.go filters the result.
+// All work for a page spends one budget (budget.go).
 //
 // The invariant: a node shows every term of the version that it holds, by an entry, or else calls the key opaque, which
 // says that the terms are unknown. Every quorum includes a node with a key's committed version, or a later one. So if a
@@ -35,7 +36,8 @@ type Runner struct {
 	// List returns a page of a listing.
 	List func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Settle gives each undecided key the version that a quorum read finds, after waiting for any lock.
-	Settle func(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error
+	// It may omit the values above maxValue bytes.
+	Settle func(ctx context.Context, tenant string, keys []coord.KeyVersion, maxValue int) (omitted []bool, _ error)
 
 	// Visits and Reads add up the costs of all queries, for the metrics.
 	Visits, Reads atomic.Uint64
@@ -46,7 +48,7 @@ type Runner struct {
 //
 // Besides the errors of a listing, Query can fail with coord.ErrIndexNotFound and coord.ErrIndexBuilding.
 func (r *Runner) Query(ctx context.Context, req coord.QueryRequest) (coord.QueryPage, error) {
-	q := &query{Runner: r, QueryRequest: req}
+	q := &query{Runner: r, QueryRequest: req, budget: newBudget(&req)}
 	if err := q.parse(); err != nil {
 		return coord.QueryPage{}, err
 	}
@@ -57,9 +59,9 @@ func (r *Runner) Query(ctx context.Context, req coord.QueryRequest) (coord.Query
 
 	page, err := q.run(guard.Pinned(ctx))
 	page.Index = q.index
-	page.Cost = q.cost
-	r.Visits.Add(uint64(q.cost.Visited))
-	r.Reads.Add(uint64(q.cost.Reads))
+	page.Cost = q.budget.cost
+	r.Visits.Add(uint64(page.Cost.Visited))
+	r.Reads.Add(uint64(page.Cost.Reads))
 	return page, err
 }
 
@@ -70,8 +72,8 @@ type query struct {
 	filter term.Filter
 	hash   uint64 // hash is coord.QueryCursor.Query.
 
-	index *coord.Index // index is the one that was tried last.
-	cost  coord.QueryCost
+	index  *coord.Index // index is the one that was tried last.
+	budget budget
 }
 
 // parse checks the request.

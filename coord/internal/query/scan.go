@@ -11,7 +11,7 @@ import (
 func (p *page) listNames(ctx context.Context, after string, limit int) (stretch, error) {
 	req := coord.KeysRequest{
 		Tenant: p.Tenant, Prefix: p.Prefix, Reverse: p.Reverse, Values: true, Metadata: true,
-		Limit: limit, MaxVisited: max(p.visitsLeft(), 1),
+		Limit: limit, MaxVisited: max(min(p.budget.namesLeft(), maxVisited-p.budget.cost.Visited), 1),
 		End: coord.IntervalOf(p.Prefix, "", "").High, // A listing without bounds may choose another order.
 	}
 	if after != "" {
@@ -21,11 +21,12 @@ func (p *page) listNames(ctx context.Context, after string, limit int) (stretch,
 	if err != nil {
 		return stretch{}, err
 	}
-	p.cost.Visited += listed.Visited
+	p.budget.visit(listed.Visited)
 
 	s := stretch{candidates: make([]candidate, len(listed.Keys))}
 	for i, key := range listed.Keys {
 		s.candidates[i] = candidate{name: key, key: key, KeyMetadata: listed.Metadata[i]}
+		p.budget.receive(len(key))
 	}
 	for _, v := range listed.Values {
 		p.trust(&s.candidates[v.Index], v.Value)

@@ -134,6 +134,22 @@ const settleWindow = 64
 // Settle replaces each locked or undecided version by the version that a quorum read finds after waiting for any lock.
 // The new version may have a later lock. Values may be omitted if headOnly is set.
 func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVersion, headOnly bool) error {
+	_, err := m.settle(ctx, tenant, keys, protocol.ReadOptions{HeadOnly: headOnly})
+	return err
+}
+
+// SettleUpTo is like Settle, but fetches a value above maxValue bytes only if a replica needs a repair.
+// omitted[i] is set if keys[i] lacks its value.
+func (m *Manager) SettleUpTo(
+	ctx context.Context, tenant string, keys []coord.KeyVersion, maxValue int,
+) (omitted []bool, err error) {
+	return m.settle(ctx, tenant, keys, protocol.ReadOptions{MaxValue: maxValue})
+}
+
+func (m *Manager) settle(
+	ctx context.Context, tenant string, keys []coord.KeyVersion, common protocol.ReadOptions,
+) (omitted []bool, err error) {
+	omitted = make([]bool, len(keys))
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.SetLimit(settleWindow)
 	for i := range keys {
@@ -144,17 +160,19 @@ func (m *Manager) Settle(ctx context.Context, tenant string, keys []coord.KeyVer
 
 		tasks.Go(func() (fault error) {
 			defer panics.Catch(&fault)
-			found := &protocol.Transfer{Awaited: true}
+			options := common
+			options.Transfer = &protocol.Transfer{Awaited: true}
 			req := coord.ReadRequest{Tenant: tenant, Key: k.Key, Level: coord.Quorum}
-			_, err := m.read(ctx, req, protocol.ReadOptions{Transfer: found, HeadOnly: headOnly})
+			_, err := m.read(ctx, req, options)
 			if unlessAbsent(err) != nil {
 				return err
 			}
-			k.Version = found.Version
+			k.Version = options.Transfer.Version
+			omitted[i] = options.Transfer.Omitted
 			return nil
 		})
 	}
-	return tasks.Wait()
+	return omitted, tasks.Wait()
 }
 
 // inspectTimeout is how long LockOf waits for a replica that does not respond.

@@ -1,7 +1,8 @@
 // Package listing lists and queries a tenant's keys and leases for all protocols, page by page.
 //
 // Each page counts as one operation in the tenant's limits, and so does each value that must be read separately.
-// The engine also charges for the names that a page visits (see limit.Limiter.ChargeScan).
+// The engine also charges for the names that a page visits (see limit.Limiter.ChargeScan), and for all the work of a
+// query (see limit.Page).
 // A page may end early, but its token never skips a key.
 package listing
 
@@ -239,7 +240,7 @@ func (r *Range) Check() (request coord.KeysRequest, err error) {
 
 // keys lists one page, unless the tenant has overdrawn the byte rate by more than debt.
 func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page coord.KeysPage, err error) {
-	err = l.inSlot(ctx, r.Tenant, debt, func(names int) (bytes int, err error) {
+	err = l.inSlot(ctx, r.Tenant, debt, func(_ *limit.Pass, names int) (bytes int, err error) {
 		r.MaxVisited = names
 		page, err = l.List(ctx, r)
 		return Bytes(&page), err
@@ -249,7 +250,7 @@ func (l *Lister) keys(ctx context.Context, r coord.KeysRequest, debt int) (page 
 
 // inSlot calls list at a time, and for as many names, as the tenant's limits can afford, and charges for its bytes.
 func (l *Lister) inSlot(
-	ctx context.Context, tenant string, debt int, list func(names int) (bytes int, _ error),
+	ctx context.Context, tenant string, debt int, list func(pass *limit.Pass, names int) (bytes int, _ error),
 ) (err error) {
 	pass, err := l.Limiter.EnterInDebt(tenant, 0, debt, limit.Within(ctx, l.Timeout))
 	if err != nil {
@@ -267,7 +268,7 @@ func (l *Lister) inSlot(
 	defer free()
 
 	err = context.Canceled // After a panic, overload detection ignores the duration.
-	bytes, err = list(names)
+	bytes, err = list(&pass, names)
 	return err
 }
 

@@ -50,14 +50,21 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 	request.MaxBytes = maxBytes
 	request.Scheduler = l.Limiter
 
-	var page coord.QueryPage
-	err = l.inSlot(ctx, q.Tenant, 0, func(names int) (bytes int, err error) {
-		request.MaxVisited = names
-		page, err = l.Query(ctx, request)
-		if page.Cost.Reads > 0 {
-			l.Limiter.ChargeScan(ctx, q.Tenant, page.Cost.Reads*limit.NamesPerOperation)
+	// A first page is usually small, and must not wait for the tenant's batches.
+	if request.After != nil {
+		if err := l.Limiter.AwaitLoans(ctx, q.Tenant, limit.Within(ctx, l.Timeout)); err != nil {
+			return Matches{}, err
 		}
-		return page.Cost.Bytes + Bytes(&coord.KeysPage{Keys: page.Keys}), err
+	}
+
+	var page coord.QueryPage
+	err = l.inSlot(ctx, q.Tenant, 0, func(pass *limit.Pass, _ int) (bytes int, err error) {
+		account := l.Limiter.BeginPage(ctx, q.Tenant, pass)
+		defer account.End()
+		request.Budget = account.Budget()
+		request.Account = account
+		page, err = l.Query(account, request)
+		return 0, err
 	})
 	if err != nil {
 		return Matches{}, err

@@ -1,0 +1,108 @@
+package query
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// These limits apply to the page of any tenant.
+const (
+	maxVisited      = 10_000
+	maxNames        = 1024 * coord.NamesPerOperation
+	maxFetchedBytes = 16 << 20
+)
+
+// budget is the work that one page may cause. Entries, opaque keys, reads, values and failed attempts all spend it.
+//
+// A page ends, with a cursor, once its budget is used up. But no page may skip an opaque key, and every page must
+// advance. So work that comes before the first candidate renews the budget instead, at the pace of the tenant's rates.
+type budget struct {
+	size    coord.Work
+	spent   coord.Work // spent begins anew with each renewal.
+	cost    coord.QueryCost
+	account coord.PageAccount
+}
+
+func newBudget(req *coord.QueryRequest) budget {
+	b := budget{account: req.Account}
+	b.size.Names = min(cmp.Or(req.Budget.Names, maxNames), maxNames)
+	b.size.Bytes = min(cmp.Or(req.Budget.Bytes, maxFetchedBytes), maxFetchedBytes)
+	if b.account == nil {
+		b.account = noAccount{}
+	}
+	return b
+}
+
+// noAccount is the account of a caller without limits.
+type noAccount struct{}
+
+func (noAccount) Charge(coord.Work)               {}
+func (noAccount) Reserve(int) error               { return nil }
+func (noAccount) Pace(context.Context, int) error { return nil }
+
+// visit spends the names that a scan has visited. The scan has charged for them.
+func (b *budget) visit(names int) {
+	b.cost.Visited += names
+	b.spent.Names += names
+}
+
+// visitInVain spends the names of a response that has served no scan.
+func (b *budget) visitInVain(names int) {
+	b.visit(names)
+	b.account.Charge(coord.Work{Names: names})
+}
+
+// read spends some quorum reads.
+func (b *budget) read(keys int) {
+	b.cost.Reads += keys
+	b.spent.Names += keys * coord.NamesPerOperation
+	b.account.Charge(coord.Work{Names: keys * coord.NamesPerOperation})
+}
+
+// receive spends the bytes of names, entries or values.
+func (b *budget) receive(bytes int) {
+	b.cost.Bytes += bytes
+	b.spent.Bytes += bytes
+	b.account.Charge(coord.Work{Bytes: bytes})
+}
+
+func (b *budget) namesLeft() int { return b.size.Names - b.spent.Names }
+
+func (b *budget) bytesLeft() int { return b.size.Bytes - b.spent.Bytes }
+
+func (b *budget) readsLeft() int { return b.namesLeft() / coord.NamesPerOperation }
+
+func (b *budget) usedUp() bool { return b.namesLeft() <= 0 || b.bytesLeft() <= 0 }
+
+// renew waits until the tenant has paid, and fills the budget again, unless half of it is left anyway. It fails if the
+// tenant cannot afford some further reads in time.
+func (b *budget) renew(ctx context.Context, reads int) error {
+	halfLeft := 2*b.namesLeft() >= b.size.Names && 2*b.bytesLeft() >= b.size.Bytes
+	if halfLeft && reads <= b.readsLeft() {
+		return nil
+	}
+	b.spent = coord.Work{}
+	return b.account.Pace(ctx, reads)
+}
+
+// Until a page has seen some entries, it assumes that each has this size, and that a third of them need a read if
+// their values are needed. The next page would visit the entries again that this one cannot afford to decide.
+const (
+	assumedEntryBytes = 256
+	assumedEntryNames = coord.NamesPerOperation / 3
+)
+
+// affordableEntries returns how many more entries or names the page can probably visit and decide. seen is how many it
+// has decided so far.
+func (b *budget) affordableEntries(seen int, needsValues bool) int {
+	each := coord.Work{Names: 1, Bytes: assumedEntryBytes}
+	switch {
+	case seen > 0:
+		each = coord.Work{Names: max(b.spent.Names/seen, 1), Bytes: max(b.spent.Bytes/seen, 1)}
+	case needsValues:
+		each.Names = assumedEntryNames
+	}
+	return min(b.namesLeft()/each.Names, b.bytesLeft()/each.Bytes, maxVisited-b.cost.Visited)
+}

@@ -1,0 +1,253 @@
+package parity
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// crowdedDocument returns a value whose array "tags" has too many elements for an index.
+func crowdedDocument(padding int) string {
+	return `{"tags":[` + strings.Repeat("0,", 256) + `1]}` + strings.Repeat(" ", padding)
+}
+
+// putDocuments stores a value under the names that a format gives to the numbers below count.
+func (s *site) putDocuments(format string, count int, value string) {
+	var all sync.WaitGroup
+	for i := range count {
+		all.Go(func() { s.putDocument(fmt.Sprintf(format, i), value) })
+		if i%64 == 63 {
+			all.Wait()
+		}
+	}
+	all.Wait()
+}
+
+// refusedGetsDuring gets a key ten times a second while a function runs, and returns how many gets have failed.
+func (s *site) refusedGetsDuring(run func()) (refused int) {
+	ctx, stop := context.WithCancel(s.Context())
+	var getting sync.WaitGroup
+	getting.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			if _, err := s.gate.Read(s.Context(), &entry.KeyRequest{Tenant: cluster.Tenant, Key: "other"}); err != nil {
+				refused++
+			}
+		}
+	})
+	run()
+	stop()
+	getting.Wait()
+	return refused
+}
+
+// countAll adds up the pages of a count under "d/", and fails if one is rejected.
+func (s *site) countAll(where, fields string) (count int) {
+	query := queriers(s, "")["gRPC"]
+	for token := ""; ; {
+		page, failed := query(where, fmt.Sprintf(`"prefix":"d/","count":true,"page_token":%q`, token)+fields)
+		if failed.reason != "" {
+			s.t.Fatalf("after %d keys: %+v", count, failed)
+		}
+		count += int(page.Count)
+		if token = page.Next; token == "" {
+			return count
+		}
+	}
+}
+
+func TestCountLeavesTheTenantItsOtherRequests(t *testing.T) {
+	long := `{"tags":[1],"b":1}` + strings.Repeat(" ", coord.ShortValueBytes)
+	short := long[:coord.ShortValueBytes]
+	operations := coord.LimitsChange{OperationsPerSecond: new(int64(50))}
+	bytes := coord.LimitsChange{BytesPerSecond: new(int64(100_000))}
+	for name, c := range map[string]struct {
+		value, fields string
+		limits        coord.LimitsChange
+	}{
+		"reads":                 {long, "", operations},
+		"reads of a scan":       {long, `,"scan":true`, operations},
+		"bytes of reads":        {long, "", bytes},
+		"bytes of short values": {short, "", bytes},
+		"bytes of a scan":       {short, `,"scan":true`, bytes},
+		"crowded keys":          {`{"b":1,` + crowdedDocument(0)[1:], "", operations},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRedis(t, settings{}, func(s *site, _ *redisClient) {
+				const keys = 120
+				s.createIndex("d/", "tags[]")
+				s.putDocuments("d/%d", keys, c.value)
+				s.putDocument("other", "1")
+				s.limit(c.limits)
+
+				began := time.Now()
+				count := 0
+				refused := s.refusedGetsDuring(func() { count = s.countAll(`{"tags[]":1,"b":1}`, c.fields) })
+				if count != keys || refused > 0 {
+					t.Errorf("the count is %d of %d, and %d gets were refused", count, keys, refused)
+				}
+				// In virtual time, only the tenant's rates can take so long.
+				if took := time.Since(began); took < time.Second {
+					t.Errorf("the count has not waited for the rate, and took %v", took)
+				}
+			})
+		})
+	}
+}
+
+func TestQueryThatCannotAffordItsCrowdedKeysFailsBeforeReadingThem(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		s.createIndex("d/", "tags[]")
+		s.putDocuments("d/%d", 60, crowdedDocument(0))
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(5))})
+
+		_, failed := queriers(s, "")["gRPC"](`{"tags[]":1}`, `"prefix":"d/"`)
+		reads := s.Engine().Queries.Reads.Load()
+		if failed.reason != "RATE_LIMIT_EXCEEDED" || !strings.Contains(failed.message, "locked or crowded") || reads > 0 {
+			t.Errorf("after %d reads: %+v", reads, failed)
+		}
+	})
+}
+
+func TestRefusalForCrowdedKeysIsChargedAndNotRepeated(t *testing.T) {
+	tier.Long(t)
+	withScale(t, 1<<30, func(s *scale) {
+		const keys = coord.MaxOpaqueKeys + 1
+		s.createIndex("d/", "tags[]")
+		s.putDocuments("d/%04d", keys, crowdedDocument(0))
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate))})
+		counts := new(scanCounts)
+		for _, n := range s.Nodes() {
+			n.Intercept(countingReplica{n.Store(), counts})
+		}
+
+		var failed result
+		var operations int
+		got := s.weigh(func() {
+			operations = s.costOf(func() { _, failed = queriers(s.site, "")["gRPC"](`{"tags[]":2}`, `"prefix":"d/"`) })
+		})
+		// A node may be asked for a digest first.
+		if scans := counts.scans.Load(); failed.reason != "INDEX_NOT_FOUND" || scans > 2*int64(len(s.Nodes())) {
+			t.Errorf("after %d scans: %+v", scans, failed)
+		}
+		if operations < keys/coord.NamesPerOperation || got.charged < coord.MaxOpaqueKeys*int64(len("d/0000")) {
+			t.Errorf("the refusal costs %d operations and %d bytes", operations, got.charged)
+		}
+	})
+}
+
+// memoryWatcher is a replica that compares the values on their way to the coordinator with the reserved memory.
+type memoryWatcher struct {
+	coord.Replica
+	reserved   func() int64
+	inFlight   *atomic.Int64
+	unreserved *atomic.Bool
+}
+
+type watchedCall struct {
+	coord.Caller
+	memoryWatcher
+}
+
+func (w memoryWatcher) Do(call *coord.Call) {
+	call.Caller = watchedCall{call.Caller, w}
+	w.Replica.Do(call)
+}
+
+func (w watchedCall) Done(call *coord.Call) {
+	size := int64(len(call.Held.Value))
+	if w.inFlight.Add(size) > w.reserved() {
+		w.unreserved.Store(true)
+	}
+	time.AfterFunc(time.Microsecond, func() { w.inFlight.Add(-size) })
+	w.Caller.Done(call)
+}
+
+func TestQueryReservesMemoryBeforeItReadsCrowdedKeys(t *testing.T) {
+	withScale(t, 1<<40, func(s *scale) {
+		const small, large = 40, 8
+		s.createIndex("d/", "tags[]")
+		s.putDocuments("d/a%d", small, crowdedDocument(0)) // These make the query expect small values.
+		for i := range large {
+			s.putDocument(fmt.Sprint("d/b", i), crowdedDocument(128<<10))
+		}
+		watcher := memoryWatcher{inFlight: new(atomic.Int64), unreserved: new(atomic.Bool)}
+		watcher.reserved = s.gate.Limiter().Bytes
+		for _, n := range s.Nodes() {
+			watcher.Replica = n.Store()
+			n.Intercept(watcher)
+		}
+
+		if count := s.countAll(`{"tags[]":1}`, ""); count != small+large || watcher.unreserved.Load() {
+			t.Errorf("the count is %d; too much was read at once: %t", count, watcher.unreserved.Load())
+		}
+	})
+}
+
+func TestQueryWaitsForLargeTransactionsInsteadOfReadingTheirKeys(t *testing.T) {
+	for _, keysEach := range []int{100, coord.MaxTransactionKeys} {
+		t.Run(fmt.Sprint(keysEach), func(t *testing.T) {
+			if keysEach > 100 {
+				tier.Long(t)
+			}
+			withScale(t, 1<<40, func(s *scale) {
+				s.createIndex("d/", "a")
+				var running, locked sync.WaitGroup
+				for _, prefix := range []string{"d/x", "d/y"} {
+					locked.Add(1)
+					hasLocked := sync.OnceFunc(locked.Done)
+					req := cluster.Transaction(nil, numbered(prefix, keysEach), func(found cluster.Values) cluster.Values {
+						hasLocked()
+						time.Sleep(100 * time.Millisecond)
+						return cluster.Values{prefix + "1": `{"a":1}`}
+					})
+					running.Go(func() { must.Value(s.Engine().Transactions.Transact(s.Context(), req))(s.t) })
+				}
+				locked.Wait()
+
+				count := s.countAll(`{"a":1}`, "")
+				running.Wait()
+				if reads := s.Engine().Queries.Reads.Load(); count != 2 || reads > uint64(keysEach/2) {
+					t.Errorf("the count is %d, after %d reads", count, reads)
+				}
+			})
+		})
+	}
+}
+
+func TestCursorOfAFullPageShowsNoOtherDocument(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		const each = 6
+		s.createIndex("d/", "title")
+		for i := range each {
+			s.putDocument(fmt.Sprint("d/", i), fmt.Sprintf(`{"public":true,"title":"%d"}`, i))
+			s.putDocument(fmt.Sprint("d/", i, "hidden"), fmt.Sprintf(`{"title":"%d hidden"}`, i))
+		}
+
+		query := queriers(s, "")["gRPC"]
+		for _, order := range []string{`"order_by":["title"]`, `"order_by":["title"],"reverse":true`, `"scan":true`} {
+			found := 0
+			for token, first := "", true; first || token != ""; first = false {
+				page, _ := query(`{"public":true}`, fmt.Sprintf(`"prefix":"d/","limit":2,"page_token":%q,`, token)+order)
+				found += len(page.Keys)
+				token = page.Next
+				if raw := must.Value(base64.RawURLEncoding.DecodeString(token))(s.t); strings.Contains(string(raw), "hidden") {
+					t.Errorf("with %s, the cursor after %q is %q", order, page.Keys, raw)
+				}
+			}
+			if found != each {
+				t.Errorf("with %s, the pages have %d keys, want %d", order, found, each)
+			}
+		}
+	})
+}
