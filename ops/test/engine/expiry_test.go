@@ -59,10 +59,10 @@ var expiryScenarios = []scenario{
 		paid := w.payLate(expiry)
 
 		time.Sleep(time.Until(expiry))
-		expect(w, "the payment", w.b.get("paid"), "held")
+		seen := w.b.get("paid")
+		expect(w, "the payment", seen, paid()["hold"])
 		first()
 		held()
-		paid()
 	}},
 	{"values that expire one after another do not starve a range", nil, func(w *world) {
 		const sessions = 400
