@@ -134,6 +134,9 @@ var importVersions = &Method{Name: "ImportVersions", Operation: OperationAdmin, 
 
 var undoChanges = &Method{Name: "UndoChanges", Operation: OperationAdmin, access: accessAdmin}
 
+// Methods returns all kinds of requests.
+func Methods() []*Method { return slices.Clone(methods) }
+
 // MethodNamed returns the method with a name, or nil.
 // A request without a Method has no access rule and cannot be served.
 func MethodNamed(name string) *Method {

@@ -17,6 +17,7 @@ type bucket struct {
 	rate   float64 // rate is in tokens per second.
 	tokens float64 // tokens is negative while the bucket is overdrawn.
 	at     time.Time
+	taken  int64 // taken is the total of all tokens that were spent or borrowed.
 
 	loan     float64
 	paid     float64 // paid is the total that has ever left the loan.
@@ -51,12 +52,14 @@ func (b *bucket) refill(now time.Time) {
 func (b *bucket) spend(n int, now time.Time) {
 	b.refill(now)
 	b.tokens -= float64(n)
+	b.taken += int64(n)
 }
 
 // owe adds n tokens to the loan, and returns the value of b.paid at which they have been paid.
 func (b *bucket) owe(n int, now time.Time) float64 {
 	b.refill(now)
 	b.loan += float64(n)
+	b.taken += int64(n)
 	return b.paid + b.loan
 }
 

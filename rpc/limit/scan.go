@@ -131,6 +131,17 @@ func (t *tenant) operationsFor(names int) int {
 	return operations
 }
 
+// ChargedOperations returns how many operations a tenant's present rate has counted, or 0 if it has no rate.
+func (l *Limiter) ChargedOperations(id string) int64 {
+	t := l.tenant(id, l.now())
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.operations == nil {
+		return 0
+	}
+	return t.operations.taken
+}
+
 // Delay returns how long it takes until a tenant's rate permits a number of operations at once, if nothing more is
 // charged. Delay may wait for reloadWait, to notice that the limit has changed.
 func (l *Limiter) Delay(id string, operations int) time.Duration {

@@ -117,7 +117,9 @@ func (l *link) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) (
 		if resumed := p.disk.endOfStall(); resumed != nil && waitsForSyncs(req) {
 			<-resumed
 		}
-		return encoded.Serve(ctx, p.replica())
+		message := encoded.Serve(ctx, p.replica())
+		l.node.sent.Add(int64(len(message)))
+		return message
 	})
 	if err != nil {
 		return nil, err
@@ -145,7 +147,9 @@ func (l *link) Do(call *coord.Call) {
 		replied := make(chan reply, 1)
 		respond := func(message []byte) { replied <- reply{message, l.responses.next(kind)} }
 		requestPlace.deliver(func() { net.wire.ServeCall(p.replica(), operation, respond) })
-		return <-replied
+		got := <-replied
+		l.node.sent.Add(int64(len(got.message)))
+		return got
 	}
 
 	net.workers.start(func() {

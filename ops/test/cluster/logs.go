@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -14,6 +15,8 @@ import (
 type openLogs struct {
 	mu   sync.Mutex // mu also guards the fields of the logs.
 	logs []*bufferedLog
+
+	written atomic.Int64 // written counts the bytes of all logs.
 }
 
 // crashClone returns a copy of the files, with exactly the data that the node has synced.
@@ -63,6 +66,7 @@ func (l *bufferedLog) Write(p []byte) (int, error) {
 	l.open.mu.Lock()
 	defer l.open.mu.Unlock()
 	l.unsynced = append(l.unsynced, p...)
+	l.open.written.Add(int64(len(p)))
 	return len(p), nil
 }
 

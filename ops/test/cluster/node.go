@@ -29,6 +29,7 @@ type Node struct {
 	maxCalls int // maxCalls limits the waiting calls, unless it is 0.
 	files    *vfs.MemFS
 	logs     openLogs
+	sent     atomic.Int64                // sent counts the bytes of all responses.
 	running  atomic.Pointer[nodeProcess] // nil while the node is down
 }
 
@@ -233,6 +234,9 @@ func EmptyDisk() Snapshot { return Snapshot{vfs.NewCrashableMem()} }
 
 // Mount gives a node that is down a copy of a disk.
 func (n *Node) Mount(s Snapshot) { n.files = s.files.CrashClone(vfs.CrashCloneCfg{}) }
+
+// Traffic returns how many bytes the node has ever sent to coordinators, and written to its write-ahead log.
+func (n *Node) Traffic() (sent, logged int64) { return n.sent.Load(), n.logs.written.Load() }
 
 // Store returns the running node, bypassing the network. It ends the scenario
 // if the node is down.

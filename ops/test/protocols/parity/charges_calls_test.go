@@ -1,0 +1,187 @@
+package parity
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/must"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+)
+
+// chargedCall is a row of TestNoWorkIsFree: one form of an entry.Method.
+type chargedCall struct {
+	method, form string
+	// send makes the call on the keys of the data, which begin with "d/".
+	send func(c *customer) error
+}
+
+// chargedCalls must have a row for each method that reads or writes a tenant's keys. The Redis commands are made of
+// these methods, and TestCostIsBoundedByTheCharge weighs each command.
+func chargedCalls() []chargedCall {
+	const tenant = cluster.Tenant
+	everything := &pb.KeyRange{Prefix: "d/", Limit: 100}
+	query := func(form string, r *pb.QueryKeysRequest) chargedCall {
+		r.TenantId = tenant
+		r.Prefix = "d/"
+		return chargedCall{"QueryKeys", form, func(c *customer) error { return errOf(c.stub.QueryKeys(c.ctx, r)) }}
+	}
+	list := func(form string, r *pb.ListKeysRequest) chargedCall {
+		r.TenantId = tenant
+		r.Prefix = "d/"
+		return chargedCall{"ListKeys", form, func(c *customer) error { return errOf(c.stub.ListKeys(c.ctx, r)) }}
+	}
+	transact := func(form string, steps func(c *customer) []*pb.Step) chargedCall {
+		return chargedCall{"Transact", form, func(c *customer) error {
+			return errOf(c.stub.Transact(c.ctx, &pb.TransactRequest{TenantId: tenant, Then: steps(c)}))
+		}}
+	}
+	write := func(form string, r *pb.WriteKeyValueRequest) chargedCall {
+		return chargedCall{"WriteKeyValue", form, func(c *customer) error {
+			r.TenantId = tenant
+			r.Key = c.keys[0]
+			r.Value = c.value
+			return errOf(c.stub.WriteKeyValue(c.ctx, r))
+		}}
+	}
+	redis := func(method string, command ...string) chargedCall {
+		return chargedCall{method, command[0], func(c *customer) error {
+			withKey := slices.Clone(command)
+			if i := slices.Index(command, "KEY"); i >= 0 {
+				withKey[i] = c.keys[0]
+			}
+			return redisResult(c.redis.pipeline(withKey)).err()
+		}}
+	}
+	gather := func(method, path, fields string) chargedCall {
+		return chargedCall{method, "", func(c *customer) error {
+			get := fmt.Sprintf(`{%s"op":"get","key":%q}`, fields, c.keys[0])
+			list := `{` + fields + `"op":"list","prefix":"d/","include_values":true}`
+			c.http.gatherAt(path, get, list, `{`+fields+`"op":"query","prefix":"d/","where":{"tags[]":1}}`)
+			return nil
+		}}
+	}
+	// These calls name a key of the data, and have no other argument that could make them costly.
+	simple := func(method string) chargedCall {
+		return chargedCall{method, "", func(c *customer) error {
+			all := c.requests()
+			all[slices.IndexFunc(all, func(r request) bool { return r.name == method })].send(c.keys[:1], "")
+			return nil
+		}}
+	}
+
+	return []chargedCall{
+		simple("ReadKeyValue"), simple("DeleteKeyValue"), simple("IncrementKeyValue"), simple("ListHotKeys"),
+		simple("AcquireLease"), simple("GetLease"), simple("WatchLease"), simple("ListLeases"), simple("ReleaseLease"),
+
+		write("plain", &pb.WriteKeyValueRequest{}),
+		write("with a TTL", &pb.WriteKeyValueRequest{TtlSeconds: 1000}),
+		write("conditional", &pb.WriteKeyValueRequest{KeepTtl: true}),
+		redis("WriteKeyValue", "EXPIRE", "KEY", "1000"),
+		redis("WriteKeyValue", "SET", "KEY", "small"),
+		redis("FlushKeys", "FLUSHALL"),
+		redis("ScanKeys", "DBSIZE"),
+
+		{"BatchRead", "", func(c *customer) error {
+			return errOf(c.stub.BatchRead(c.ctx, &pb.BatchReadRequest{TenantId: tenant, Keys: c.keys}))
+		}},
+		{"BatchWrite", "", func(c *customer) error {
+			batch := &pb.BatchWriteRequest{TenantId: tenant}
+			for _, key := range c.keys[:4] {
+				batch.Items = append(batch.Items, &pb.BatchWriteItem{Key: key, Value: c.value})
+			}
+			return errOf(c.stub.BatchWrite(c.ctx, batch))
+		}},
+		{"Pipeline", "", func(c *customer) error {
+			stream := must.Value(c.stub.Pipeline(c.ctx))(c.t)
+			defer stream.CloseSend()
+			must.Succeed(c.t, stream.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{
+				{Kind: pb.PipelineOperation_KIND_READ, TenantId: tenant, Key: c.keys[0]},
+			}}))
+			return errOf(stream.Recv())
+		}},
+		gather("BatchCalls", gatherPath, ""),
+		gather("SharedCalls", sharedPath, `"tenant_id":"`+tenant+`",`),
+
+		transact("one key", func(c *customer) []*pb.Step {
+			return []*pb.Step{{Kind: pb.Step_KIND_WRITE, Key: c.keys[0], Value: c.value}}
+		}),
+		transact("locks, and no change", func(c *customer) []*pb.Step {
+			empty := &pb.Step{Kind: pb.Step_KIND_READ_RANGE, Range: &pb.KeyRange{Prefix: "none/", Limit: 1}}
+			return []*pb.Step{empty, {Kind: pb.Step_KIND_WRITE, Key: c.keys[0], Value: c.value, KeepTtl: true}}
+		}),
+		transact("reads a range", func(*customer) []*pb.Step {
+			return []*pb.Step{{Kind: pb.Step_KIND_READ_RANGE, Range: everything, IncludeValues: true}}
+		}),
+		transact("deletes a range", func(*customer) []*pb.Step {
+			return []*pb.Step{{Kind: pb.Step_KIND_DELETE_RANGE, Range: everything}}
+		}),
+
+		list("names", &pb.ListKeysRequest{}),
+		list("one name", &pb.ListKeysRequest{PageSize: 1}),
+		list("values", &pb.ListKeysRequest{IncludeValues: true}),
+		list("metadata", &pb.ListKeysRequest{IncludeMetadata: true}),
+		list("folders", &pb.ListKeysRequest{Delimiter: "/"}),
+		query("one value", &pb.QueryKeysRequest{Where: `{"tags[]":1}`, IncludeValues: true, Limit: 1}),
+		query("count", &pb.QueryKeysRequest{Where: `{"tags[]":1}`, Count: true}),
+		query("alternatives", &pb.QueryKeysRequest{Where: `{"tags[]":{"in":[1,2,3,4,5,6,7,8]}}`, Count: true}),
+		query("filter", &pb.QueryKeysRequest{Where: `{"tags[]":1,"other":1}`}),
+		query("scan", &pb.QueryKeysRequest{Where: `{"other":1}`, Scan: true}),
+
+		{"ScanKeys", "slow consumer", func(c *customer) error {
+			r := &pb.ScanKeysRequest{TenantId: tenant, Prefix: "d/", IncludeValues: true}
+			return consumeSlowly(c, c.stub.ScanKeys, r)
+		}},
+		{"WatchKeys", "slow consumer", func(c *customer) error {
+			r := &pb.WatchKeysRequest{TenantId: tenant, Prefix: "d/", IncludeValues: true}
+			return consumeSlowly(c, c.stub.WatchKeys, r)
+		}},
+		{"WatchKeys", "names", func(c *customer) error {
+			return consumeSlowly(c, c.stub.WatchKeys, &pb.WatchKeysRequest{TenantId: tenant, Prefix: "d/"})
+		}},
+		{"WatchTenants", "slow consumer", func(c *customer) error {
+			r := &pb.WatchTenantsRequest{Tenants: "*", Prefix: "d/", IncludeValues: true}
+			return consumeSlowly(c, c.stub.WatchTenants, r)
+		}},
+	}
+}
+
+func errOf(_ proto.Message, err error) error { return err }
+
+// consumeSlowly opens a stream, and reads five messages a second, for two seconds at most.
+func consumeSlowly[Request, Response any](
+	c *customer,
+	open func(context.Context, *Request, ...grpc.CallOption) (grpc.ServerStreamingClient[Response], error), r *Request,
+) error {
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	time.AfterFunc(2*time.Second, cancel)
+	stream, err := open(ctx, r)
+	for err == nil {
+		time.Sleep(200 * time.Millisecond)
+		_, err = stream.Recv()
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return grpcResult(err).err()
+}
+
+func TestEveryCallOnKeysHasARowOfCharges(t *testing.T) {
+	rows := chargedCalls()
+	for _, m := range entry.Methods() {
+		if m.Operation == entry.OperationAdmin || m.Name == "Explain" {
+			continue // Only operators may make these calls, and no tenant pays for them.
+		}
+		if !slices.ContainsFunc(rows, func(row chargedCall) bool { return row.method == m.Name }) {
+			t.Errorf("add a row for %s to chargedCalls", m.Name)
+		}
+	}
+}

@@ -1,0 +1,183 @@
+package parity
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
+)
+
+// unfriendlyData describes keys under "d/" that make some calls costly. An index has their array "tags".
+type unfriendlyData struct {
+	name      string
+	keys      int
+	nameBytes int
+	value     string
+	locked    bool // locked gives each key the lock of a dead coordinator.
+	deleted   int  // deleted is the number of tombstones before each key.
+}
+
+func allUnfriendlyData() []unfriendlyData {
+	const small = `{"tags":[1]}`
+	full := `{"tags":[` + strings.Join(numbered("", 256), ",") + `]}`
+	return []unfriendlyData{
+		{name: "large values", keys: 8, value: small + strings.Repeat(" ", largeBytes)},
+		{name: "values that come with names", keys: 60, value: small + strings.Repeat(" ", 4000)},
+		{name: "long names", keys: 60, nameBytes: 1000, value: small},
+		{name: "full arrays", keys: 8, nameBytes: 200, value: full},
+		{name: "locked keys", keys: 40, value: small + strings.Repeat(" ", 8000), locked: true},
+		{name: "deleted keys", keys: 4, nameBytes: 100, value: small, deleted: 100},
+		{name: "crowded keys", keys: 60, nameBytes: 200, value: crowdedDocument(2000)},
+	}
+}
+
+// customer is a tenant with both rates, and its connections.
+type customer struct {
+	*grpcClient
+	t     *testing.T
+	scale *scale
+	redis *redisClient
+	http  *httpClient
+
+	keys  []string
+	value []byte
+}
+
+// restore gives all replicas the data, whatever the last call has done to it.
+func (c *customer) restore(data unfriendlyData) {
+	s := c.scale
+	tenant, _ := s.Engine().Tenants.KnownTenant(cluster.Tenant)
+	epoch := s.Topology().Epoch
+	calls := &seeding{t: c.t}
+	store := func(key string, v coord.Version) {
+		for _, n := range s.Nodes() {
+			calls.running.Add(1)
+			n.Store().Do(&coord.Call{
+				Kind: coord.CallApply, Intent: coord.IntentRepair, Keyspace: tenant.Keyspace, Key: key, Version: v,
+				Token: s.Token(key), Epoch: epoch, Deadline: time.Now().Add(time.Minute), Caller: calls,
+			})
+		}
+	}
+
+	head := coord.Head{Timestamp: time.Now().UnixNano(), Writer: coord.Writer{ID: "elsewhere", Incarnation: 1}}
+	live := coord.Version{Head: head, Value: c.value}
+	if data.locked {
+		live.History = live.Repeated()
+		live.Lock = &coord.Lock{ID: coord.TransactionID{1}, Record: "elsewhere/0", Since: coord.NewSince(time.Now())}
+	}
+	dead := coord.Version{Head: head}
+	dead.Tombstone = true
+
+	c.keys = nil
+	padding := strings.Repeat("k", data.nameBytes)
+	for i := range data.keys {
+		for j := range data.deleted {
+			store(fmt.Sprintf("d/%02d-%d%s", i, j, padding), dead)
+		}
+		c.keys = append(c.keys, fmt.Sprintf("d/%02d=%s", i, padding))
+		store(c.keys[i], live)
+		calls.running.Wait()
+	}
+}
+
+// bill is what a call has caused on all nodes together, and what its tenant was charged.
+type bill struct {
+	sent, logged, allocated int64
+	operations, bytes       int64
+}
+
+func (c *customer) billSoFar() (b bill) {
+	time.Sleep(100 * time.Millisecond) // A transaction unlocks its keys after its response.
+	cost := c.scale.total()
+	b.allocated = cost.allocated
+	b.bytes = cost.charged
+	b.operations = c.scale.gate.Limiter().ChargedOperations(cluster.Tenant)
+	for _, n := range c.scale.Nodes() {
+		sent, logged := n.Traffic()
+		b.sent += sent
+		b.logged += logged
+	}
+	return b
+}
+
+func (b bill) minus(earlier bill) bill {
+	return bill{
+		b.sent - earlier.sent, b.logged - earlier.logged, b.allocated - earlier.allocated,
+		b.operations - earlier.operations, b.bytes - earlier.bytes,
+	}
+}
+
+// unpaid names what a bill does not cover, or is empty. The prices are those of accounting.md: a byte pays for a copy
+// on each replica, and an operation for the names that it may visit, with their versions.
+func (b bill) unpaid(data unfriendlyData) string {
+	const (
+		replicas     = 3
+		versionBytes = 128      // versionBytes is the size of what a node stores or sends beside a name.
+		idleBytes    = 32 << 10 // idleBytes is what the nodes send and log by themselves during a call.
+		copies       = 32       // copies is how often the nodes, the coordinator and the client may allocate a byte.
+		idleMemory   = 8 << 20
+	)
+	perOperation := coord.NamesPerOperation * int64(data.nameBytes+versionBytes)
+	paid := replicas*(b.bytes+b.operations*perOperation) + idleBytes
+	switch {
+	case b.sent > paid:
+		return "the bytes that the nodes send"
+	case b.logged > paid:
+		return "the bytes that the nodes log"
+	case b.allocated > copies*paid+idleMemory: // No call holds more memory than it allocates.
+		return "the memory"
+	}
+	return ""
+}
+
+// This test must not be parallel, because it counts the allocations of the whole process.
+func TestNoWorkIsFree(t *testing.T) {
+	for _, data := range allUnfriendlyData() {
+		t.Run(data.name, func(t *testing.T) {
+			if data.name != "crowded keys" {
+				tier.Long(t)
+			}
+			cluster.InVirtualTime(t, func(t *testing.T) {
+				c := newCustomer(t, data)
+				for _, row := range chargedCalls() {
+					c.restore(data)
+					before := c.billSoFar()
+					err := row.send(c)
+					got := c.billSoFar().minus(before)
+
+					t.Logf("%s %s: %+v", row.method, row.form, got)
+					if err != nil {
+						t.Errorf("%s %s: %v", row.method, row.form, err)
+					}
+					if what := got.unpaid(data); what != "" {
+						t.Errorf("%s %s does not pay for %s: %+v", row.method, row.form, what, got)
+					}
+				}
+			})
+		})
+	}
+}
+
+func newCustomer(t *testing.T, data unfriendlyData) *customer {
+	withoutRepair := func(o *engine.Options) {
+		o.RepairInterval = 0
+		o.TombstoneGrace = 0
+	}
+	nodes := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond, Options: withoutRepair}, 1)
+	s := &scale{site: newSite(t, nodes, nodes.Engine(), settings{})}
+	s.createIndex("d/", "tags[]")
+	s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(1 << 20)), BytesPerSecond: new(int64(1 << 30))})
+	return &customer{
+		grpcClient: connectGRPC(s.site, "").(*grpcClient),
+		t:          t,
+		scale:      s,
+		redis:      connectRedis(s.site, "").(*redisClient),
+		http:       connectHTTP(s.site, "").(*httpClient),
+		value:      []byte(data.value),
+	}
+}
