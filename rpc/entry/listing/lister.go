@@ -90,16 +90,17 @@ func (l *Lister) page(
 func (l *Lister) completeKeys(ctx context.Context, r coord.KeysRequest, room int) (coord.KeysPage, error) {
 	scans := l.Limiter.DeferScans(ctx, r.Tenant)
 	defer scans.Charge()
-	short := r.Values && room < maxPageBytes
 	withSizes := r
-	withSizes.Metadata = r.Metadata || short
+	withSizes.Metadata = true
 	page, err := l.keys(scans, withSizes, 0)
 	if err != nil {
 		return page, err
 	}
 
 	// Reading such a value would use up the tenant's byte rate, just before the request that can return it.
-	if short && len(page.Metadata) > 0 && page.Metadata[0].Size > room {
+	stored := page.Metadata
+	short := r.Values && room < maxPageBytes
+	if short && len(stored) > 0 && stored[0].Size > room {
 		return coord.KeysPage{}, ErrNotShort
 	}
 	if !r.Metadata {
@@ -112,7 +113,7 @@ func (l *Lister) completeKeys(ctx context.Context, r coord.KeysRequest, room int
 	if isComplete(&r, &page) && Bytes(&page) <= room {
 		return page, nil
 	}
-	return l.complete(scans, &r, page, room)
+	return l.complete(scans, &r, page, stored, room)
 }
 
 // AwaitRate waits until the tenant's rate has paid for the scans so far, so that a request which has listed one page

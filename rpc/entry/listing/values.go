@@ -93,8 +93,9 @@ func knownValues(r *coord.KeysRequest, page *coord.KeysPage) []*pageValue {
 
 // complete reads the values or sizes that a listed page lacks, and drops the keys that were deleted meanwhile. The page
 // ends early at room bytes, after half of the timeout, or before a failed read. Only the first key can fail the page.
+// stored has the sizes that the nodes have told.
 func (l *Lister) complete(
-	ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage, room int,
+	ctx context.Context, r *coord.KeysRequest, listed coord.KeysPage, stored []coord.KeyMetadata, room int,
 ) (coord.KeysPage, error) {
 	values := knownValues(r, &listed)
 	page := coord.KeysPage{
@@ -108,8 +109,12 @@ func (l *Lister) complete(
 	}
 	for i, key := range listed.Keys {
 		if values[i] == nil && (i == 0 || (room >= largest && time.Now().Before(late))) {
-			// A value's size is unknown before the read, so the number of concurrent reads begins at 1 and doubles.
-			release := l.readValues(ctx, r.Tenant, listed.Keys[i:], values[i:], max(min(width, room/largest), 1))
+			// A value's size may be unknown before the read, so the number of concurrent reads begins at 1 and doubles.
+			reads := min(width, room/largest, missingThatFit(stored[min(i, len(stored)):], values[i:], room))
+			if i == 0 {
+				reads = 1 // Every page must advance.
+			}
+			release := l.readValues(ctx, r.Tenant, listed.Keys[i:], values[i:], reads)
 			defer release()
 			width = min(2*width, maxPageReads)
 		}
@@ -140,6 +145,23 @@ func (l *Lister) complete(
 		page.Expiring = append(page.Expiring, v.Expires != 0)
 	}
 	return page, nil
+}
+
+// missingThatFit returns how many of the first missing values fit into room bytes, as far as their sizes are known.
+func missingThatFit(stored []coord.KeyMetadata, values []*pageValue, room int) (n int) {
+	for i, v := range values {
+		if v != nil {
+			continue
+		}
+		if i < len(stored) {
+			room -= max(stored[i].Size, 0)
+		}
+		if room < 0 {
+			break
+		}
+		n++
+	}
+	return n
 }
 
 // readValues reads the first n missing values concurrently.

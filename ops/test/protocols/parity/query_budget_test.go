@@ -14,6 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/tier"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 )
 
@@ -190,6 +191,22 @@ func TestQueryReservesMemoryBeforeItReadsCrowdedKeys(t *testing.T) {
 
 		if count := s.countAll(`{"tags[]":1}`, ""); count != small+large || watcher.unreserved.Load() {
 			t.Errorf("the count is %d; too much was read at once: %t", count, watcher.unreserved.Load())
+		}
+	})
+}
+
+func TestListingReadsNoMoreLargeValuesAtOnceThanFit(t *testing.T) {
+	tier.Long(t)
+	withScale(t, 1<<40, func(s *scale) {
+		const large = 2 << 20
+		s.store(coord.TypeString, make([]byte, 2*coord.ShortValueBytes), numbered("a", 7)...) // These widen the window.
+		s.store(coord.TypeString, make([]byte, large), numbered("b", 4)...)
+		c := connectGRPC(s.site, "").(*grpcClient)
+		got := s.weigh(func() {
+			must.Value(c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{TenantId: cluster.Tenant, IncludeValues: true}))(s.t)
+		})
+		if got.fetched > 2*large {
+			t.Errorf("a page with one large value has fetched %d bytes", got.fetched)
 		}
 	})
 }
