@@ -41,6 +41,9 @@ type Engine struct {
 	// ChargeTo registers a function that counts bytes against a tenant's rate limit. The engine reports the values that
 	// it reads and writes, except for plain writes and bytes that were counted in advance. ChargeTo may be nil.
 	ChargeTo func(charge func(tenant string, bytes int))
+	// ChargeEntriesTo registers a function that gets each string which an update or a transaction stores, also for a
+	// lock. prepaid is what the value has left of coord.UpdateRequest.Prepaid. ChargeEntriesTo may be nil.
+	ChargeEntriesTo func(charge func(tenant, key string, value []byte, prepaid int))
 	// ChargeScansTo registers a function that counts the names which listings, watches and ranges visit.
 	// The function gets a context that derives from that of the call of Keys. ChargeScansTo may be nil.
 	ChargeScansTo func(charge func(ctx context.Context, tenant string, names int))

@@ -175,6 +175,9 @@ func (g *Gate) Open(e *Engine) {
 	if e.ChargeTo != nil {
 		e.ChargeTo(g.limiter.Charge)
 	}
+	if e.ChargeEntriesTo != nil {
+		e.ChargeEntriesTo(g.chargeProposedEntries)
+	}
 	if e.ChargeScansTo != nil {
 		e.ChargeScansTo(g.limiter.ChargeScan)
 	}

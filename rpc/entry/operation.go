@@ -43,6 +43,7 @@ type Operation struct {
 
 	// The following fields hold the operation's share of the tenant's limits.
 	pass        limit.Pass
+	prepaid     int           // prepaid is what the admission has charged to the byte rate.
 	account     limit.Account // account is charged for heldBytes.
 	heldBytes   int           // heldBytes is how much of the response counts as the tenant's memory, until Release.
 	leftLimiter atomic.Bool   // leftLimiter is set once pass has been given back.
@@ -100,7 +101,7 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	}
 
 	// The quota has no room for a new key. A full tenant may still replace or delete a value, so read the key first.
-	mayFetch := o.awaitSlot(r)
+	mayFetch := o.awaitSlot()
 	if mayFetch { // Otherwise awaitSlot has ended the operation with a rejection.
 		(&replacement{o, write}).start()
 	}
@@ -128,7 +129,7 @@ func (g *Gate) StartRead(ctx context.Context, o *Operation, r *KeyRequest, maxVa
 	if !admitted {
 		return
 	}
-	mayFetch := o.awaitSlot(r)
+	mayFetch := o.awaitSlot()
 	if !mayFetch {
 		return
 	}
@@ -172,6 +173,8 @@ func (g *Gate) admit(
 		o.end(err)
 		return false
 	}
+	o.prepaid = r.sentBytes()
+	o.prepayEntries(r)
 	if r.space == ofKeys { // Leases and scripts must not show up among the tenant's hot keys.
 		g.Sample.Add(r.Tenant, r.Key, !o.Method.readOnly, o.Began)
 	}
@@ -207,9 +210,9 @@ func (o *Operation) enter(r *KeyRequest, deadline time.Time) (err error) {
 
 // awaitSlot waits until an admitted operation may fetch a value. If the result is false, the operation has ended with
 // a rejection. Only a tenant with a limit of bytes per second waits, which slows down the caller's connection.
-func (o *Operation) awaitSlot(r *KeyRequest) bool {
+func (o *Operation) awaitSlot() bool {
 	// The request's own bytes were charged at its admission, and must not get it rejected now.
-	allowedDebt := r.sentBytes()
+	allowedDebt := o.prepaid
 	if o.Group != nil {
 		// The same holds for the values that the group's other operations have fetched.
 		allowedDebt = o.Group.demand.Bytes + limit.MaxRequestDebt - o.Group.grant.UnpaidBytes()

@@ -111,7 +111,7 @@ func (g *Gate) readInternal(ctx context.Context, tenant, key string) ([]byte, er
 	if !admitted {
 		return nil, b.wait()
 	}
-	mayFetch := b.awaitSlot(r)
+	mayFetch := b.awaitSlot()
 	if !mayFetch {
 		return nil, b.wait()
 	}

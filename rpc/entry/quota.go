@@ -8,7 +8,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
-	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -65,12 +64,7 @@ func (c *Checker) entrySizer(tenant, key string, sent []byte) *entrySizer {
 	if c.indexes == nil {
 		return nil
 	}
-	var covering []*coord.Index
-	for all, i := c.indexes(), 0; i < len(all); i++ {
-		if term.Covers(&all[i], tenant, key) {
-			covering = append(covering, &all[i])
-		}
-	}
+	covering := coveringIndexes(c.indexes(), tenant, key)
 	if len(covering) == 0 || !c.limiter.MayHaveQuota(tenant) {
 		return nil
 	}
@@ -81,17 +75,14 @@ func (c *Checker) entrySizer(tenant, key string, sent []byte) *entrySizer {
 	return s
 }
 
-func (s *entrySizer) bytesOf(value []byte) (sum int64) {
+func (s *entrySizer) bytesOf(value []byte) int64 {
 	if s == nil {
 		return 0
 	}
 	if bytes.Equal(value, s.sent) {
 		return s.sentBytes
 	}
-	for _, entries := range new(term.Document).EntriesIn(s.indexes, s.key, value) {
-		sum += entries.Bytes(s.key)
-	}
-	return sum
+	return entriesBytes(s.indexes, s.key, value)
 }
 
 // growth is the function growth, with the entries.

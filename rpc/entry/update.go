@@ -91,14 +91,14 @@ func (g *Gate) startUpdate(
 
 	// Slots limit how many values of unknown size a tenant fetches at once. A lease is known to be small.
 	if update.NeedsValue && !update.Lease {
-		mayFetch := o.awaitSlot(r)
+		mayFetch := o.awaitSlot()
 		if !mayFetch {
 			return
 		}
 	}
 
 	update.Trace = o.Trace
-	update.Prepaid = r.sentBytes()
+	update.Prepaid = o.prepaid
 	g.engine().Transactions.StartUpdate(o.context(), update, o.updated)
 }
 

@@ -30,6 +30,18 @@ func (l *Limiter) Charge(id string, bytes int) {
 	}
 }
 
+// HasByteRate reports whether Charge would count a tenant's bytes. HasByteRate does not wait.
+func (l *Limiter) HasByteRate(id string) bool {
+	now := l.now()
+	t := l.tenant(id, now)
+	if t.uncached.Load() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		l.lookUp(t, id, now)
+	}
+	return t.rated.Load()
+}
+
 // CheckByteRate fails with a *Rejection if a tenant has overdrawn its limit of bytes per second. It is for work that
 // does not pass through Enter. CheckByteRate charges nothing, and may wait briefly to reload the tenant's limits.
 func (l *Limiter) CheckByteRate(id string) error {

@@ -277,6 +277,18 @@ func (g *Grant) Take(bytes int) (wait time.Duration, err error) {
 	return 0, nil
 }
 
+// Charge counts further bytes of an operation that Take has allowed. The next Take waits for them.
+func (g *Grant) Charge(bytes int) {
+	t := g.pass.tenant
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if g.bytes.bucket == nil { // The request counts like single operations.
+		g.limiter.spendBytes(t, bytes, time.Now())
+		return
+	}
+	g.oweBytes(bytes, time.Now())
+}
+
 // TakeRest charges all remaining operations without waiting, for a transaction that replaces them.
 func (g *Grant) TakeRest() {
 	t := g.pass.tenant

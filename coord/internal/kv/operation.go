@@ -349,7 +349,7 @@ func (o *operation) buildCall(fx *protocol.Effects, send protocol.Send, now prot
 		// The date lets the node reject a call that arrives so late that it could bring back a deleted key.
 		o.route.clocks[send.Target].Date(&out.Call)
 		if send.Phase == protocol.PhasePropose {
-			o.chargeProposal(&out.Version)
+			o.chargeProposal(&out.Call)
 		}
 		// A transfer is a read for a backup or a watch, whose write-backs do not count as read repairs.
 		isReadRepair := send.Phase == protocol.PhaseRepair && !o.transfers
