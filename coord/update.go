@@ -105,8 +105,8 @@ type UpdateRequest struct {
 	// a change is replaced by a *WriteError as the response. The request has no IdempotencyKey.
 	MayOnlyRead bool
 	// A nil Scheduler promises that Update is cheap for any value. Otherwise Update runs through Scheduler unless the
-	// value is short and Cost is small, and an error of Scheduler becomes the response. Cost is the work of Update
-	// apart from the value (see CheapBytes). A request with a Scheduler needs a Deadline, and has no IdempotencyKey.
+	// value is short and Cost is small, and needs a Deadline. An error of Scheduler becomes the response, for which
+	// Encode must return nil. Cost is the work of Update apart from the value (see CheapBytes).
 	Scheduler Scheduler
 	Cost      int
 	// Locking is set by transactions, and runs Update even if the key has a Lock or an earlier request's claim

@@ -110,9 +110,9 @@ func (c *Checker) update(
 
 	level := max(write.Level, coord.Quorum) // Paxos needs a majority, even if the default level is lower.
 	request := coord.UpdateRequest{
-		Tenant: write.Tenant, Key: write.Key, Update: c.withinLimits(r, update),
-		Level: level, Deadline: write.Deadline, Stamp: r.Stamp,
+		Tenant: write.Tenant, Key: write.Key, Update: update, Level: level, Deadline: write.Deadline, Stamp: r.Stamp,
 	}
+	c.applyLimits(r, &request)
 	err = makeIdempotent(&request, r.IdempotencyKey, sent)
 	return request, err
 }

@@ -137,7 +137,7 @@ func (g *Gate) updateInternal(ctx context.Context, u coord.UpdateRequest, renewa
 		r.space = ofLeases
 		storedKey = coord.LeaseKey(u.Key)
 	}
-	u.Update = g.Checker.withinLimits(&KeyRequest{Tenant: u.Tenant, Key: storedKey}, u.Update)
+	g.Checker.applyLimits(&KeyRequest{Tenant: u.Tenant, Key: storedKey}, &u)
 	u.NeedsValue = true
 	u.Level = coord.Quorum
 	u.Deadline = b.Began.Add(g.opts.WriteTimeout)

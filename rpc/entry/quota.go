@@ -174,14 +174,22 @@ func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error 
 	return err
 }
 
-// withinLimits wraps update, so that the value size limit and the tenant's quota apply to the computed value.
+// applyLimits wraps u.Update, so that the value size limit and the tenant's quota apply to the computed value.
 // A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
-func (c *Checker) withinLimits(r *KeyRequest, update coord.UpdateFunc) coord.UpdateFunc {
+func (c *Checker) applyLimits(r *KeyRequest, u *coord.UpdateRequest) {
 	tenant, key := r.Tenant, r.Key
 	record := c.recordOf(r.IdempotencyKey, r.Stamp)
 	entries := c.entrySizer(tenant, key, r.Value)
+	if entries != nil {
+		// The function parses the value that it finds, which must not delay the replies of all tenants. In a shared
+		// round, it finds the value that the previous request has sent, so each request's own value counts as a cost.
+		u.Scheduler = c.limiter
+		u.Cost = len(r.Value)
+	}
+
+	update := u.Update
 	var quota payment // The engine may call the function several times, but the request pays only once.
-	return func(found coord.State, now time.Time) (coord.Mutation, any) {
+	u.Update = func(found coord.State, now time.Time) (coord.Mutation, any) {
 		next, response := update(found, now)
 
 		if !coord.IsInternalKey(key) { // Leases and stored scripts have their own size limits.

@@ -261,7 +261,9 @@ func TestBucketOfScriptsIsNeitherAValueNorACollection(t *testing.T) {
 		t.Fatal(err)
 	}
 	update := writeIf(&KeyRequest{Value: binary.AppendUvarint([]byte{10}, 1<<20)}, coord.ReceiptType)
-	_, _, err = run(g.Checker.withinLimits(&KeyRequest{Tenant: "t", Key: coord.ScriptsKey('a')}, update), deleted)
+	limited := coord.UpdateRequest{Update: update}
+	g.Checker.applyLimits(&KeyRequest{Tenant: "t", Key: coord.ScriptsKey('a')}, &limited)
+	_, _, err = run(limited.Update, deleted)
 	if err != nil {
 		t.Error(err)
 	}

@@ -1,14 +1,20 @@
 package parity
 
 import (
+	"context"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/wiring"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/limit"
 )
 
 // tagged is a document of 1 kB with 150 tags.
@@ -82,5 +88,62 @@ func TestEntriesOfABatchLeaveAShareOfTheByteRate(t *testing.T) {
 		if refused > 0 || done != count || got.charged < count*entries {
 			t.Errorf("%d reads were refused, and %d keys are written for %d bytes", refused, done, got.charged)
 		}
+	})
+}
+
+// watchedUpdates passes each update to a function that may change it.
+type watchedUpdates struct {
+	entry.Transactions
+	watch func(*coord.UpdateRequest)
+}
+
+func (w watchedUpdates) StartUpdate(ctx context.Context, u coord.UpdateRequest, done func(coord.UpdateResult, error)) {
+	w.watch(&u)
+	w.Transactions.StartUpdate(ctx, u, done)
+}
+
+// withLargeDocument runs a test for a tenant with a quota, whose key d/k is large and indexed.
+func withLargeDocument(t *testing.T, watch func(*coord.UpdateRequest), test func(renter)) {
+	withQuota(t, func(r renter) {
+		parts := wiring.Gate(r.Engine())
+		parts.Transactions = watchedUpdates{parts.Transactions, watch}
+		r.gate.Open(parts)
+		r.createIndex("d/", "tags[]")
+		r.want("the document", r.write("d/k", 2*coord.CheapBytes, ""), "")
+		test(r)
+	})
+}
+
+func TestQuotaParsesALargeValueInACPUSlot(t *testing.T) {
+	var stack string
+	noteStack := func(u *coord.UpdateRequest) {
+		update := u.Update
+		u.Update = func(found coord.State, now time.Time) (coord.Mutation, any) {
+			stack = string(debug.Stack())
+			return update(found, now)
+		}
+	}
+	withLargeDocument(t, noteStack, func(r renter) {
+		r.want("the put", r.putIfPresent("d/k", "{}"), "")
+		if strings.Contains(stack, ".Done(") || !strings.Contains(stack, ".Compute(") {
+			t.Errorf("the function runs in\n%s", stack)
+		}
+	})
+}
+
+// noCPUSlots is a coord.Scheduler that is overloaded.
+type noCPUSlots struct{}
+
+func (noCPUSlots) Compute(context.Context, string, time.Time, int, func()) error {
+	return limit.ErrNoMemory
+}
+
+func TestRetryOfAPutThatGotNoCPUSlotTakesEffect(t *testing.T) {
+	var first sync.Once
+	overloadOnce := func(u *coord.UpdateRequest) { first.Do(func() { u.Scheduler = noCPUSlots{} }) }
+	withLargeDocument(t, overloadOnce, func(r renter) {
+		r.want("the put", r.putIfPresent("d/k", "{}"), "OVERLOADED")
+		r.want("its retry", r.putIfPresent("d/k", "{}"), "")
+		r.redis.expect("GET d/k -> {}")
 	})
 }
