@@ -186,3 +186,17 @@ func TestInit_ReplaceGivesANodeToOnlyOneHost(t *testing.T) {
 	expectReplace(t, cli.ExitDone, "", "d", "a")
 	expectNoChange(t, cli.ExitFailed, "replaced/a-by-c is left from an earlier replacement", "a", "c")
 }
+
+func TestInit_ReplaceNamesTheLatestSuccessor(t *testing.T) {
+	found(t, "a", "b")
+	expectReplace(t, cli.ExitDone, "", "a", "c")
+	expectReplace(t, cli.ExitDone, "", "c", "d")
+	const advice = "a was replaced by c, then by d already; " +
+		"if that was interrupted, run: coordinator init -replace c d; " +
+		"to replace d, run: coordinator init -replace d NEW"
+	expectNoChange(t, cli.ExitFailed, advice, "a", "e")
+	expectNoChange(t, cli.ExitDone, "kept hosts/d", "c", "d")
+
+	expectReplace(t, cli.ExitDone, "", "b", "c") // This host c has another node.
+	expectNoChange(t, cli.ExitFailed, advice, "a", "e")
+}

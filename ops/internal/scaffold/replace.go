@@ -15,7 +15,10 @@ import (
 
 // replacedDir gets the folders of replaced hosts, as OLD-by-NEW. They cannot stay in hostsDir, over which operators
 // loop, and are not deleted, because that of a trial has data. The name tells a repeated call from a mistake.
-const replacedDir = "replaced"
+const (
+	replacedDir = "replaced"
+	replacedBy  = "-by-"
+)
 
 // Replacement is the result of Replace.
 type Replacement struct {
@@ -70,8 +73,7 @@ func Replace(dir, oldHost, newHost string) (*Replacement, error) {
 
 // findOld finds the folder of the old host, also if an earlier call has moved it.
 func (r *Replacement) findOld(host string) (err error) {
-	prefix := canonical(host) + "-by-"
-	r.retired = filepath.Join(replacedDir, prefix+canonical(r.host))
+	r.retired = filepath.Join(replacedDir, canonical(host)+replacedBy+canonical(r.host))
 	r.old = r.folderOf(host)
 	if r.old != nil {
 		return nil
@@ -82,12 +84,13 @@ func (r *Replacement) findOld(host string) (err error) {
 		return err
 	}
 
-	earlier, _ := os.ReadDir(filepath.Join(r.dir, replacedDir)) // Without that directory, no host was replaced.
-	for _, entry := range earlier {
-		if successor, ok := strings.CutPrefix(entry.Name(), prefix); ok {
-			return fmt.Errorf("%s was replaced by %s already; if that was interrupted, run: "+
-				"coordinator init -replace %[1]s %[2]s", host, successor)
-		}
+	if line := r.succession(host); len(line) > 1 {
+		// Only the last replacement can be repeated, because the node has left the hosts before.
+		previous, latest := line[len(line)-2], line[len(line)-1]
+		return fmt.Errorf("%s was replaced by %s already; "+
+			"if that was interrupted, run: coordinator init -replace %s %s; "+
+			"to replace %[4]s, run: coordinator init -replace %[4]s NEW",
+			host, strings.Join(line[1:], ", then by "), previous, latest)
 	}
 	var hosts []string
 	for _, f := range r.folders {
@@ -95,6 +98,29 @@ func (r *Replacement) findOld(host string) (err error) {
 	}
 	return fmt.Errorf("there is no hosts/%s/%s, so that host cannot be replaced; the hosts are: %s",
 		host, configurationFile, strings.Join(hosts, " "))
+}
+
+// succession returns a host, and those that have had its place since, in order.
+func (r *Replacement) succession(host string) []string {
+	earlier, _ := os.ReadDir(filepath.Join(r.dir, replacedDir)) // Without that directory, no host was replaced.
+	line := []string{host}
+	for {
+		prefix := canonical(host) + replacedBy
+		at := slices.IndexFunc(earlier, func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), prefix) })
+		if at < 0 {
+			return line
+		}
+		name := earlier[at].Name()
+		earlier = slices.Delete(earlier, at, at+1) // Addresses can be used again, which would make a loop.
+		retired, err := readFolder(filepath.Join(r.dir, replacedDir, name), host)
+		host = strings.TrimPrefix(name, prefix)
+		line = append(line, host)
+
+		// A host with another node has only got the address again, and has not kept the place.
+		if f := r.folderOf(host); f != nil && (err != nil || f.node.id == retired.node.id) {
+			return line
+		}
+	}
 }
 
 // check returns an error if the files do not allow the replacement.
@@ -106,6 +132,11 @@ func (r *Replacement) check() error {
 	}
 	if _, err := os.Lstat(filepath.Join(r.dir, r.retired)); err == nil && !r.resumed {
 		return fmt.Errorf("%s is left from an earlier replacement; move it away", r.retired)
+	}
+	// The folder of a trial has the node's data. A node that runs would go on, but lose the path to its files.
+	if id != "" && isLocked(filepath.Join(r.old.dir, "data", id, "LOCK")) {
+		return fmt.Errorf("%s still runs, with its data in %s; stop that process for good, and repeat the command",
+			id, r.old.dir)
 	}
 
 	others := slices.DeleteFunc(slices.Clone(r.folders), func(f *folder) bool { return f == r.old })
