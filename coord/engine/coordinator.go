@@ -65,6 +65,9 @@ type Coordinator struct {
 // Disk is the open data directory of a process's own storage node.
 type Disk = ownership.Disk
 
+// ErrSuperseded is the coord.ErrWrongCluster for a disk whose node has been given another one.
+var ErrSuperseded = ownership.ErrSuperseded
+
 // CheckStart returns nil if a process may take a node id, serve its disk, which may be nil, and call New.
 // Only Metadata, Connect and Discovery need to be set. The error wraps coord.ErrWrongCluster or
 // coord.ErrClusterVersion, or coord.ErrUnverified if it may pass.

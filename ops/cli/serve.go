@@ -106,7 +106,7 @@ func (g *processCommands) ended(err error) error {
 		return nil
 	}
 	service.PrintError(g.out.stderr, err)
-	if service.IsInvalid(err) && service.Supervised() {
+	if service.EndsRestarts(err) {
 		return &exit{code: service.ExitInvalid}
 	}
 	return &exit{code: ExitFailed}

@@ -30,7 +30,7 @@ func (s *scope) keepJoining(attempt func(context.Context) error, fields ...any) 
 		for err := attempt(ctx); err != nil; err = attempt(ctx) {
 			// The text is compared, because the error of -join has crossed the network.
 			if strings.Contains(err.Error(), coord.ErrWrongCluster.Error()) {
-				s.onFailure(err)
+				s.onFailure(blameDisk(err))
 				return
 			}
 			if errors.Is(err, coord.ErrNodeRemoved) {

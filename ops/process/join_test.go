@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"strings"
@@ -11,10 +12,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
 	"github.com/pairdb/coordinator/ops/config"
+	"github.com/pairdb/coordinator/ops/internal/service"
 )
 
 func TestRemovedNodeDoesNotLogThatItJoined(t *testing.T) {
@@ -26,6 +29,17 @@ func TestRemovedNodeDoesNotLogThatItJoined(t *testing.T) {
 	err := s.close(nil)
 	if err != nil || strings.Contains(log.String(), "joined") || strings.Contains(log.String(), "trying again") {
 		t.Errorf("the log says: %s", &log)
+	}
+}
+
+func TestSupersededDiskEndsTheRestarts(t *testing.T) {
+	for refusal, final := range map[error]bool{engine.ErrSuperseded: true, coord.ErrWrongCluster: false} {
+		failed := make(chan error, 1)
+		s := newScope(hclog.NewNullLogger(), func(err error) { failed <- err })
+		s.keepJoining(func(context.Context) error { return errors.New("join: " + refusal.Error()) })
+		if err := s.close(<-failed); service.EndsRestarts(err) != final {
+			t.Errorf("%v: want that the restarts end: %v", err, final)
+		}
 	}
 }
 

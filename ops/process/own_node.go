@@ -58,7 +58,7 @@ func (c *coordinator) admit(ctx context.Context, k *core, store coord.Metadata) 
 	options := engine.Options{Metadata: store, Connect: c.connector(k), Discovery: k.discovery}
 	check := func() (struct{}, error) { return struct{}{}, engine.CheckStart(ctx, options, disk) }
 	if _, err := backends.Retry(ctx, waitingFor(c.health, c.log), "verify its membership", check); err != nil {
-		return err
+		return blameDisk(err)
 	}
 	return c.serveOwnNode()
 }

@@ -3,8 +3,10 @@ package process
 import (
 	"errors"
 	"slices"
+	"strings"
 	"syscall"
 
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/internal/service"
 )
 
@@ -25,4 +27,13 @@ func blameConfiguration(err error) error {
 		return err
 	}
 	return service.Invalid(err)
+}
+
+// blameDisk marks the refusal of a disk that a replacement has superseded as final. Other errors stay unmarked.
+func blameDisk(err error) error {
+	// The text is compared, because the error of -join has crossed the network.
+	if strings.Contains(err.Error(), engine.ErrSuperseded.Error()) {
+		return service.Final(err)
+	}
+	return err
 }

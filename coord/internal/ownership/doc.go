@@ -6,6 +6,7 @@
 // The invariants:
 //
 //   - A process does not start if its disk and its store name different clusters.
+//   - A process does not start or join with a disk that a replacement has superseded.
 //   - Blocks that name no member neither lead a coordinator into a cluster nor add nodes to it.
 //   - A node keeps its address while a process with its disk responds there, to this process or to any running
 //     coordinator (see package witness).

@@ -18,6 +18,9 @@ var ErrOtherDisk = fmt.Errorf("%w: another disk responds", coord.ErrUnverified)
 func (c *Checker) MayMove(ctx context.Context, t *coord.Topology, to coord.StorageNode) error {
 	from := t.Node(to.ID)
 	at := c.visit(ctx, to)
+	if err := CheckSuperseded(t, at.NodeDescription); err != nil {
+		return err
+	}
 	if from != nil && at.incarnation != 0 && !at.has(from.UUID) {
 		return fmt.Errorf("%w for storage node %s at %s", ErrOtherDisk, to.ID, to.Address())
 	}

@@ -40,7 +40,15 @@ func (c *Checker) MayStart(ctx context.Context, last *coord.Topology, disk Disk)
 	if disk == nil {
 		return c.MayServe(ctx, &stored)
 	}
-	own, held, err := c.read(ctx, disk)
+
+	who, err := disk.Describe(ctx)
+	if err != nil {
+		return fmt.Errorf("describe the disk of the storage node: %w", err)
+	}
+	if err := CheckSuperseded(&stored, who); err != nil {
+		return err // The process would take the node id whenever its successor restarts.
+	}
+	own, held, err := c.read(ctx, disk, who)
 	if err != nil {
 		return fmt.Errorf("read the disk of the storage node: %w", err)
 	}
@@ -57,11 +65,9 @@ func refuseStore(cluster string, stored *coord.Topology) error {
 
 // read returns the block of a disk's node with the disk's UUID and generation, and the topology on the disk.
 // The topology of a disk without keys and tenants names no cluster, because any cluster may take such a disk.
-func (c *Checker) read(ctx context.Context, disk Disk) (own coord.StorageNode, held coord.Topology, err error) {
-	who, err := disk.Describe(ctx)
-	if err != nil {
-		return own, held, err
-	}
+func (c *Checker) read(
+	ctx context.Context, disk Disk, who coord.NodeDescription,
+) (own coord.StorageNode, held coord.Topology, err error) {
 	for _, b := range c.Blocks {
 		if b.ID == who.ID {
 			own = b

@@ -176,8 +176,11 @@ func (r *Rebalancer) addNode(
 			return coord.TopologyStep{Next: topology.WithNode(t, same)}, nil
 		}
 
-		// The id is registered with another data directory, so the node can only replace a lost disk. A rebuild would
-		// mix the keys of an unknown directory into the cluster.
+		// The id is registered with another data directory, so the node can only replace a lost disk.
+		if err := ownership.CheckSuperseded(t, who); err != nil {
+			return coord.TopologyStep{}, err
+		}
+		// A rebuild would mix the keys of an unknown directory into the cluster.
 		if who.Keys > 0 {
 			return coord.TopologyStep{}, fmt.Errorf("%w: node %q has data directory %s, the node at %s has %s,"+
 				" which is not empty; that directory is wrong or was replaced, and is neither used nor erased;"+

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/ownership"
 )
 
 // JoinOwnNode tells the cluster the disk (own.UUID), the address and the zone of the storage node in this process.
@@ -31,6 +32,10 @@ func (r *Rebalancer) JoinOwnNode(ctx context.Context, own coord.StorageNode) err
 		return fmt.Errorf(
 			"the address %s leads to another process with the node %s; each machine needs its own -storage-node",
 			own.Address(), own.ID)
+	}
+	// A start without the metadata store has missed this check, and AddNodeIf would wait for the store.
+	if err := ownership.CheckSuperseded(t, reached); err != nil {
+		return err
 	}
 	_, err = r.AddNodeIf(ctx, own, func(t *coord.Topology) error {
 		if t.Known(own.ID) && t.Node(own.ID) == nil {

@@ -2,7 +2,7 @@
 // that a restart would be useless, and the priority of each line in the log. See sd_notify(3) and sd-daemon(3).
 //
 // A start succeeds or fails by what is on this machine alone. It never waits for a store or another host, and only an
-// invalid configuration ends the restarts. Without systemd, this package changes nothing.
+// invalid configuration or a replaced disk ends the restarts.
 package service
 
 import (
@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// ExitInvalid is the exit code of a supervised process with an invalid configuration (EX_CONFIG of sysexits.h).
+// ExitInvalid is the exit code of a process that must not be restarted (EX_CONFIG of sysexits.h).
 // The usual codes cannot end the restarts, because 1 also stands for other failures, and 2 for a panic.
 const ExitInvalid = 78
 
@@ -51,5 +51,15 @@ func (e invalidError) Unwrap() error { return e.error }
 // Invalid marks an error as a mistake in the configuration, which no restart repairs. The text stays the same.
 func Invalid(err error) error { return invalidError{err} }
 
-// IsInvalid reports whether err wraps a result of Invalid.
-func IsInvalid(err error) bool { return errors.As(err, new(invalidError)) }
+type finalError struct{ error }
+
+func (e finalError) Unwrap() error { return e.error }
+
+// Final marks an error as a refusal that holds for good, whatever the configuration. The text stays the same.
+func Final(err error) error { return finalError{err} }
+
+// EndsRestarts reports whether a process that fails with err exits with ExitInvalid. Without systemd, an invalid
+// configuration has the usual code.
+func EndsRestarts(err error) bool {
+	return errors.As(err, new(finalError)) || (Supervised() && errors.As(err, new(invalidError)))
+}

@@ -31,7 +31,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/topology", contract},
 		{"coord/internal/catalog", decisions},
 		{"coord/internal/witness", contract},
-		{"coord/internal/ownership", contract + " coord/internal/witness"},
+		{"coord/internal/ownership", contract + " coord/internal/topology coord/internal/witness"},
 		{"coord/internal/cluster", decisions + " coord/internal/catalog coord/internal/ownership"},
 		{"coord/internal/handoff", knowledge},
 		{"coord/internal/receipt", decisions},
