@@ -88,6 +88,7 @@ func (c *customer) restore(data unfriendlyData) {
 // bill is what a call has caused on all nodes together, and what its tenant was charged.
 type bill struct {
 	sent, logged, allocated int64
+	stored                  int64 // stored is the growth of the tenant on all nodes.
 	operations, bytes       int64
 }
 
@@ -95,6 +96,7 @@ func (c *customer) billSoFar() (b bill) {
 	time.Sleep(100 * time.Millisecond) // A transaction unlocks its keys after its response.
 	cost := c.scale.total()
 	b.allocated = cost.allocated
+	b.stored = cost.kept
 	b.bytes = cost.charged
 	b.operations = c.scale.gate.Limiter().ChargedOperations(cluster.Tenant)
 	for _, n := range c.scale.Nodes() {
@@ -107,7 +109,7 @@ func (c *customer) billSoFar() (b bill) {
 
 func (b bill) minus(earlier bill) bill {
 	return bill{
-		b.sent - earlier.sent, b.logged - earlier.logged, b.allocated - earlier.allocated,
+		b.sent - earlier.sent, b.logged - earlier.logged, b.allocated - earlier.allocated, b.stored - earlier.stored,
 		b.operations - earlier.operations, b.bytes - earlier.bytes,
 	}
 }
@@ -124,6 +126,7 @@ func (b bill) unpaid(data unfriendlyData) string {
 	)
 	perOperation := coord.NamesPerOperation * int64(data.nameBytes+versionBytes)
 	paid := replicas*(b.bytes+b.operations*perOperation) + idleBytes
+	paid += max(-b.stored, 0) // The write that has stored an entry has also paid for its removal.
 	switch {
 	case b.sent > paid:
 		return "the bytes that the nodes send"

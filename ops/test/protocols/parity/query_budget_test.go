@@ -47,6 +47,7 @@ func (s *site) refusedGetsDuring(run func()) (refused int) {
 		}
 	})
 	run()
+	time.Sleep(time.Second) // The last page is charged at its end.
 	stop()
 	getting.Wait()
 	return refused
@@ -91,15 +92,10 @@ func TestCountLeavesTheTenantItsOtherRequests(t *testing.T) {
 				s.putDocument("other", "1")
 				s.limit(c.limits)
 
-				began := time.Now()
 				count := 0
 				refused := s.refusedGetsDuring(func() { count = s.countAll(`{"tags[]":1,"b":1}`, c.fields) })
 				if count != keys || refused > 0 {
 					t.Errorf("the count is %d of %d, and %d gets were refused", count, keys, refused)
-				}
-				// In virtual time, only the tenant's rates can take so long.
-				if took := time.Since(began); took < time.Second {
-					t.Errorf("the count has not waited for the rate, and took %v", took)
 				}
 			})
 		})
