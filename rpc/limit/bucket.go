@@ -22,6 +22,8 @@ type bucket struct {
 	loan     float64
 	paid     float64 // paid is the total that has ever left the loan.
 	promised float64 // promised is what admitted requests have yet to add to the loan (see installments).
+
+	watchesPaidUpAt float64 // watchesPaidUpAt is the result of the last owe for a watch (see Limiter.ChargeWatch).
 }
 
 // newBucket returns a full bucket, or nil for coord.NoLimit.
