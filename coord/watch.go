@@ -84,6 +84,20 @@ type WatchRequest struct {
 	// A non-nil ListingDelay returns how long the watch waits before it lists another page of the existing keys.
 	// The watch asks again while it waits, and obeys only a shorter delay.
 	ListingDelay func() time.Duration
+	// A non-nil Budget paces the watch's reads, and pays for them.
+	Budget WatchBudget
+}
+
+// WatchBudget is what a tenant's byte rate and memory leave to a watch. Room and Charge run on any goroutine, and must
+// not block.
+type WatchBudget interface {
+	// Room returns how many bytes the watch may have read and not sent. One value may always be read, however large.
+	// While inDebt is set, the watch sends what it has read, and then calls Pause.
+	Room() (bytes int, inDebt bool)
+	// Charge bills the tenant for the bytes of a value that a read has moved, even if the read fails.
+	Charge(bytes int)
+	// Pause waits until the present debt is paid, or ctx ends. An error ends the watch.
+	Pause(ctx context.Context) error
 }
 
 // WatchLag is the longest delay of a watch: an update without keys confirms that all changes that were committed
@@ -103,6 +117,8 @@ type WatchUpdate struct {
 	// Resync is set while all existing keys are sent: at the beginning, and if changes may have been missed.
 	// A key that was not sent by the first update without Resync does not exist.
 	Resync bool
+	// ReadAhead is the size of further values that stay in memory for the watch while it sends this update.
+	ReadAhead int
 }
 
 // WatchTenantsRequest asks for a watch of each present and future tenant that Tenants and Shard select.
@@ -114,9 +130,8 @@ type WatchTenantsRequest struct {
 	Tokens map[string][]byte
 	// A non-nil ListingDelay is WatchRequest.ListingDelay for each tenant.
 	ListingDelay func(tenant string) time.Duration
-	// A non-nil Pause is asked before a tenant's watch starts, and after each of its updates with keys.
-	// The watch continues when wait has returned, or at once if wait is nil. Other tenants do not wait.
-	Pause func(tenant string) (wait func(context.Context))
+	// A non-nil Budget returns WatchRequest.Budget for each tenant. While one tenant pauses, the others go on.
+	Budget func(tenant string) WatchBudget
 }
 
 // Selects reports whether the watch includes a tenant.

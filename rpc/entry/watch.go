@@ -33,8 +33,7 @@ func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*p
 	if err != nil {
 		return err
 	}
-	// A tenant in debt must not escape the pause below by starting a new watch.
-	if err := g.limiter.CheckByteRate(req.TenantId); err != nil {
+	if err := g.limiter.AdmitWatch(req.TenantId); err != nil {
 		return err
 	}
 
@@ -45,22 +44,36 @@ func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*p
 			return send(response)
 		}
 
-		return g.engine().Watch(streamCtx, watch, func(u coord.WatchUpdate) error {
-			if err := g.sendWatchUpdate(ctx, req.TenantId, req.IncludeValues, u, timedSend); err != nil {
-				return err
-			}
-			if len(u.Keys) == 0 {
-				return nil // The update has cost no bytes, so it needs no pause.
-			}
-
-			// The client would take a silent watch for a broken one, so a pause repeats the update without its keys.
-			heartbeat := func() error {
-				empty := coord.WatchUpdate{Token: u.Token, Resync: u.Resync}
-				return g.sendWatchUpdate(ctx, req.TenantId, req.IncludeValues, empty, timedSend)
-			}
-			return g.awaitRate(streamCtx, req.TenantId, heartbeat)
-		})
+		pulse := &heartbeat{send: func(u coord.WatchUpdate) error {
+			return g.sendWatchUpdate(ctx, req.TenantId, req.IncludeValues, u, timedSend)
+		}}
+		watch.Budget = watchBudget{limiter: g.limiter, tenant: req.TenantId, keepAlive: pulse.sendIfDue}
+		return g.engine().Watch(streamCtx, watch, pulse.forward)
 	})
+}
+
+// heartbeat repeats the last update of a paused watch without its keys, because the client would take a silent watch
+// for a broken one.
+type heartbeat struct {
+	send func(coord.WatchUpdate) error
+	last coord.WatchUpdate
+	sent time.Time // sent is zero before the first update.
+}
+
+// forward sends an update.
+func (h *heartbeat) forward(u coord.WatchUpdate) error {
+	err := h.send(u)
+	h.last = coord.WatchUpdate{Token: u.Token, Resync: u.Resync}
+	h.sent = time.Now()
+	return err
+}
+
+// sendIfDue repeats the last update, if there is one, and pausedHeartbeat has passed since.
+func (h *heartbeat) sendIfDue() error {
+	if h.sent.IsZero() || time.Since(h.sent) < pausedHeartbeat {
+		return nil
+	}
+	return h.forward(h.last)
 }
 
 // watch validates a watch, checks the caller's grants, and converts the request to a coord.WatchRequest.
@@ -100,9 +113,9 @@ func (g *Gate) sendWatchUpdate(
 	if heldBytes > limit.Large && !account.HasRoom(heldBytes) {
 		return limit.ErrNoMemory // The client can resume the watch later.
 	}
-	account.Hold(heldBytes)
-	defer account.Hold(-heldBytes)
-	g.limiter.Charge(tenant, sizeOf(&u, values)-omittedBytes(&u, values))
+	account.Hold(heldBytes + u.ReadAhead)
+	defer account.Hold(-heldBytes - u.ReadAhead)
+	g.limiter.ChargeWatch(tenant, sizeOf(&u, values)-omittedBytes(&u, values))
 
 	// Only the conversion of large collections to JSON has to wait for the tenant's share of the CPU.
 	costly := values && heldBytes > coord.ShortValueBytes && slices.ContainsFunc(u.Keys, isCollection)
@@ -117,24 +130,28 @@ func (g *Gate) sendWatchUpdate(
 	return send(response)
 }
 
-// awaitRate pauses a watch until the tenant's present overdraft of the byte rate is repaid, or the limit is raised.
-// Later overdrafts do not prolong the pause, so the watch cannot starve.
-func (g *Gate) awaitRate(ctx context.Context, tenant string, heartbeat func() error) error {
-	sent := time.Now()
-	remaining := g.limiter.Debt(tenant)
+// watchBudget implements coord.WatchBudget with the limits of a tenant.
+type watchBudget struct {
+	limiter   *limit.Limiter
+	tenant    string
+	keepAlive func() error // keepAlive is called each second of a pause.
+}
+
+func (b watchBudget) Room() (bytes int, inDebt bool) { return b.limiter.WatchRoom(b.tenant) }
+func (b watchBudget) Charge(bytes int)               { b.limiter.ChargeWatch(b.tenant, bytes) }
+
+// Pause also ends if the limit is raised. Later debts do not prolong it, so the watch cannot starve.
+func (b watchBudget) Pause(ctx context.Context) error {
+	remaining := b.limiter.WatchDebt(b.tenant)
 	for remaining > 0 {
+		if err := b.keepAlive(); err != nil {
+			return err
+		}
 		slept := backoff.Sleep(ctx, min(remaining, time.Second))
 		if !slept {
 			return nil // The context has ended, and the engine ends the watch.
 		}
-		remaining = min(remaining-time.Second, g.limiter.Debt(tenant))
-
-		if time.Since(sent) >= pausedHeartbeat {
-			if err := heartbeat(); err != nil {
-				return err
-			}
-			sent = time.Now()
-		}
+		remaining = min(remaining-time.Second, b.limiter.WatchDebt(b.tenant))
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ func (g *Gate) WatchTenants(ctx context.Context, req *pb.WatchTenantsRequest, se
 	if err != nil {
 		return err
 	}
-	watch.Pause = g.pauseOf
+	watch.Budget = g.streamedBudget
 
 	return g.Traffic.Stream(ctx, func(streamCtx context.Context, sending func(bool)) error {
 		streamCtx, end := context.WithCancelCause(streamCtx)
@@ -79,14 +79,9 @@ func (c *Checker) watchTenants(ctx context.Context, req *pb.WatchTenantsRequest)
 	return watch, nil
 }
 
-// pauseOf implements coord.WatchTenantsRequest.Pause. The stream's own heartbeat goes on meanwhile.
-func (g *Gate) pauseOf(tenant string) (wait func(context.Context)) {
-	if g.limiter.Debt(tenant) <= 0 {
-		return nil
-	}
-	return func(ctx context.Context) {
-		_ = g.awaitRate(ctx, tenant, func() error { return nil }) // Only the heartbeat can fail.
-	}
+// streamedBudget implements coord.WatchTenantsRequest.Budget. The stream's own heartbeat goes on during a pause.
+func (g *Gate) streamedBudget(tenant string) coord.WatchBudget {
+	return watchBudget{limiter: g.limiter, tenant: tenant, keepAlive: func() error { return nil }}
 }
 
 // tenantStream passes the concurrent updates of many tenants to one client.

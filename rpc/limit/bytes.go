@@ -86,17 +86,6 @@ func (t *tenant) checkBytes(allowed int64, now time.Time) error {
 	return nil
 }
 
-// Debt returns how long the tenant's limit of bytes per second stays overdrawn, if nothing more is charged.
-func (l *Limiter) Debt(id string) time.Duration {
-	t := l.tenant(id, l.now())
-	if t.rated.Load() {
-		l.reload(t, id)
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.debt(0, time.Now())
-}
-
 // AwaitSlot limits how many operations of a tenant with a limit of bytes per second fetch values at once, and blocks
 // until this operation may. AwaitSlot fails with a *Rejection if the wait is too long, or if the limit is then
 // overdrawn by more than the argument allowed plus one second's worth.

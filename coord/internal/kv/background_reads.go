@@ -74,12 +74,14 @@ func (w resultWaiter) Found(r coord.ReadResult, err error) {
 }
 
 // StartTransfer starts a quorum read of a key, and returns at once. The waiter is called once the whole version that
-// was found is stored in the argument into. ctx limits only the wait for the tenant.
+// was found is stored in the argument into. ctx limits only the wait for the tenant. charge replaces the function of
+// ChargeTo for this read.
 //
 // Watches use StartTransfer instead of ReadKeys, because a slow key must not delay the events of other keys.
 // StartTransfer needs no goroutine for each key, and responds as soon as a client's read would.
 func (x *Executor) StartTransfer(
 	ctx context.Context, tenant, key string, mode protocol.ReadMode, into *protocol.Transfer, w coord.Waiter,
+	charge func(bytes int),
 ) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)
@@ -95,14 +97,14 @@ func (x *Executor) StartTransfer(
 				w.Found(coord.ReadResult{}, err)
 				return
 			}
-			x.StartTransfer(ctx, tenant, key, mode, into, w)
+			x.StartTransfer(ctx, tenant, key, mode, into, w, charge)
 		}()
 		return
 	}
 
 	o := x.open(opRead, v, t, key, coord.Quorum, time.Time{})
 	o.waiter = w
-	o.meter.requests = 1 // The tenant pays for the value, as for a read of a client.
+	o.meter = meter{requests: 1, charge: charge}
 	o.prepareRead(nil, protocol.ReadOptions{Mode: mode, Transfer: into})
 	o.start()
 }

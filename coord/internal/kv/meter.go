@@ -3,9 +3,8 @@ package kv
 import "github.com/pairdb/coordinator/coord"
 
 // ChargeTo makes the Executor report the bytes of the values that it fetches and proposes for a tenant's reads,
-// updates, transactions and watches. A version counts once, however many replicas hold the version. Maintenance does
-// not count, and neither do plain writes, whose size the caller knows. charge runs on any goroutine, and must not
-// block.
+// updates and transactions. A version counts once, however many replicas hold the version. Maintenance does not count,
+// and neither do plain writes, whose size the caller knows. charge runs on any goroutine, and must not block.
 func (x *Executor) ChargeTo(charge func(tenant string, bytes int)) { x.charge.Store(&charge) }
 
 // ChargeEntriesTo makes the Executor report each string that it proposes for a tenant's updates and transactions, for
@@ -23,6 +22,7 @@ type meter struct {
 	prepaid  int // prepaid is how many bytes of the first proposal were billed in advance (UpdateRequest.Prepaid).
 	// fetched and proposed are the versions that were billed last. Their copies on further replicas are free.
 	fetched, proposed coord.Ballot
+	charge            func(bytes int) // A non-nil charge replaces the function of ChargeTo.
 }
 
 // add counts a request that shares an update.
@@ -40,7 +40,7 @@ func (o *operation) chargeFetch(v *coord.Version) {
 		return
 	}
 	m.fetched = v.Ballot()
-	o.x.Charge(o.tenantID, len(v.Value)*m.requests)
+	o.bill(len(v.Value) * m.requests)
 }
 
 // chargeProposal bills the tenant for what a call proposes to a replica. The caller holds mu.
@@ -61,7 +61,7 @@ func (o *operation) chargeProposal(call *coord.Call) {
 		}
 	case m.requests > 0:
 		paid := min(len(v.Value), m.prepaid)
-		o.x.Charge(o.tenantID, len(v.Value)-paid)
+		o.bill(len(v.Value) - paid)
 		o.reportEntries(call.Key, v, m.prepaid-paid)
 		m.prepaid = 0 // A further proposal makes the replicas write everything again.
 	}
@@ -72,6 +72,15 @@ func (o *operation) reportEntries(key string, v *coord.Version, prepaid int) {
 	charge := o.x.chargeEntries.Load()
 	if charge != nil && len(v.Value) > 0 && v.Type == coord.TypeString {
 		(*charge)(o.tenantID, key, v.Value, prepaid)
+	}
+}
+
+// bill charges bytes to whoever pays for the operation. The caller holds mu.
+func (o *operation) bill(bytes int) {
+	if o.meter.charge == nil {
+		o.x.Charge(o.tenantID, bytes)
+	} else if bytes > 0 {
+		o.meter.charge(bytes)
 	}
 }
 

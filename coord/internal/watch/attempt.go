@@ -32,6 +32,9 @@ type attempt struct {
 // A batch of keys usually takes several steps. The first takes the keys from the nodes' change logs or from the
 // listing, and starts to read them. The later steps only send the keys whose reads have ended (see watch.step).
 func (a *attempt) step(ctx context.Context) error {
+	if err := a.yield(ctx); err != nil {
+		return err
+	}
 	if err := a.wake(ctx); err != nil {
 		return err
 	}
@@ -41,12 +44,28 @@ func (a *attempt) step(ctx context.Context) error {
 		return err
 	}
 
-	// The tenant keeps its permit until the batch is sent, because the permits bound the values in memory.
+	// The tenant keeps its permit while it has reads to send, because the permits bound the values in memory.
 	if !a.inBatch() {
 		a.endBatch(continuesBatch)
 	}
 
 	return a.reportSilence()
+}
+
+// yield gives the permit up, even in the middle of a batch, if the tenant must pause for its rate.
+// Any number of tenants may wait so, and therefore they keep no values.
+func (a *attempt) yield(ctx context.Context) error {
+	w := a.watch
+	if !w.mustPause() {
+		return nil
+	}
+	a.permit.release()
+	w.feed.setResting(w, true)
+
+	began := time.Now()
+	err := w.pause(ctx)
+	a.heard = a.heard.Add(time.Since(began))
+	return err
 }
 
 // inBatch reports whether the watch has keys left to read and send. Keys whose reads have failed do not count, or an
@@ -125,7 +144,7 @@ func (a *attempt) rest() {
 }
 
 // forward passes an update of the watch to the consumer, with a token that names the keyspace.
-func (a *attempt) forward(ctx context.Context, u coord.WatchUpdate) error {
+func (a *attempt) forward(u coord.WatchUpdate) error {
 	defer func() { a.heard = time.Now() }()
 	if len(u.Token) == 0 {
 		// Without a token, the consumer could hold keys of a tenant whose deletion it is never told of.
@@ -144,13 +163,7 @@ func (a *attempt) forward(ctx context.Context, u coord.WatchUpdate) error {
 	if len(u.Keys) == 0 && repeats {
 		return nil
 	}
-	if err := a.sendUpdate(coord.TenantUpdate{WatchUpdate: u}); err != nil {
-		return err
-	}
-	if len(u.Keys) == 0 {
-		return nil
-	}
-	return a.pause(ctx)
+	return a.sendUpdate(coord.TenantUpdate{WatchUpdate: u})
 }
 
 func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
@@ -168,17 +181,4 @@ func (a *attempt) sendUpdate(u coord.TenantUpdate) error {
 		a.retry.Reset()
 	}
 	return nil
-}
-
-// pause waits for the tenant's rate in the middle of a batch. Any number of tenants may wait so, and therefore they
-// keep neither a permit nor many values.
-func (a *attempt) pause(ctx context.Context) error {
-	wait := a.stream.pauseOf(a.id)
-	if wait == nil {
-		return ctx.Err()
-	}
-	a.permit.release()
-	a.watch.feed.setResting(a.watch, true)
-	wait(ctx)
-	return a.wake(ctx)
 }

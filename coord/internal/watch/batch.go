@@ -97,6 +97,10 @@ type pendingKey struct {
 	reporters []uint64 // reporters are the logs that have reported any version of the key.
 	oldest    int64    // oldest is the lowest timestamp among the reported versions, or 0 if the key was only listed.
 
+	// listedBytes is the size of the key and its value in a listing. It is 0 if the listing has not told the size,
+	// or if a log has reported a change since.
+	listedBytes int
+
 	rereads bool // rereads is set if only a read that begins after reported will do, whatever version it finds.
 	failed  bool // failed is set once a read of the key has failed, or has missed a reported version.
 }
@@ -122,5 +126,6 @@ func (p pendingKey) with(other pendingKey) pendingKey {
 		p.reported = other.reported
 	}
 	p.rereads = p.rereads || other.rereads
+	p.listedBytes = other.listedBytes
 	return p
 }

@@ -26,6 +26,9 @@
 // The watches of a keyspace share a feed, which sorts the logs' changes by watched prefix, reads
 // each changed key once, and then wakes only that key's watches. A slow client delays no other client.
 //
+// Each read belongs to one watch, which keeps the result until it has sent it (see readAhead). A watch starts only the
+// reads whose expected size fits its tenant's rate and memory (see allowance), and pauses only when it keeps no value.
+//
 // The feed names the watched prefixes in its requests, and the nodes leave out all other keys. The logs stay complete,
 // so a position is valid for every prefix. A response counts only for the prefixes that its request has named.
 // A watch with a new prefix cancels the waiting request. The feed then advances to the end of the log with the old

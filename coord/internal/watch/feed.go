@@ -57,6 +57,7 @@ type feed struct {
 	finished []*keyRead          // finished contains the cached reads of changed keys, oldest first.
 	bytes    int                 // bytes is the total size of the values in the cached reads (f.finished).
 	reading  int
+	sizes    sizeEstimate
 	queue    []*watch // queue contains the watches that wait for a free read (maxReading), oldest first.
 }
 
@@ -79,8 +80,8 @@ func (f *feed) fail(fault error) {
 	f.audiences.wakeAll()
 }
 
-// setResting notes whether a watch is without a permit. While all watches rest, the feed keeps few values and
-// changes, because a coordinator may have such a feed for each of its tenants.
+// setResting notes whether a watch is without a permit, or has ended. While all watches rest, the feed keeps few values
+// and changes, because a coordinator may have such a feed for each of its tenants.
 func (f *feed) setResting(w *watch, resting bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -93,6 +94,12 @@ func (f *feed) setResting(w *watch, resting bool) {
 		f.active++
 	}
 	w.resting = resting
+
+	// A resting watch may not take a result for a long time, and forgetReads expects all results in the cache.
+	for l := range w.ahead.reads {
+		f.release(l)
+	}
+	w.ahead.reads = nil
 
 	if f.active == 0 {
 		f.evict()

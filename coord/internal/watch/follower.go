@@ -181,12 +181,18 @@ func (f *follower) markChanged(log uint64, c *coord.KeyChange, now time.Time) {
 	})
 }
 
-// markListed notes that a key of a resync must be read and sent to the client, in any version.
-func (f *follower) markListed(key string, now time.Time) {
-	if !f.wasSent(key, coord.Ballot{}) {
-		f.next.add(key, pendingKey{reported: now})
-		f.next.listed = true
+// markListed notes that a key of a resync must be read and sent to the client, in any version. size is that of its
+// value, or coord.UnknownSize.
+func (f *follower) markListed(key string, size int, now time.Time) {
+	if f.wasSent(key, coord.Ballot{}) {
+		return
 	}
+	listed := pendingKey{reported: now}
+	if size != coord.UnknownSize {
+		listed.listedBytes = len(key) + size
+	}
+	f.next.add(key, listed)
+	f.next.listed = true
 }
 
 // markLocked notes that a locked key must be read again, although no log has reported the end of the lock.

@@ -3,6 +3,7 @@ package watch
 import (
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -23,6 +24,11 @@ type keyRead struct {
 	// last is the result of the last read, or nil if that has failed. It stays while the next read runs, because the
 	// reads of a busy key may follow each other so closely that a slow watch never finds the key between two.
 	last *finishedRead
+
+	reservation reservation
+	listedBytes int // listedBytes is that of the pendingKey for which the read was started.
+	// moved is the size of the last value that the running read has moved. A read that fails has no other sign of it.
+	moved atomic.Int64
 }
 
 // finishedRead is the result of a successful read of a key. It never changes.
@@ -69,37 +75,85 @@ func includes(found *coord.Head, reported coord.Ballot, wall func() time.Time) b
 // newest returns the result of the last read of a key, if that read is recent enough (see covers) and did not
 // begin before the watch did: the client may have seen newer versions than an earlier read. Otherwise newest starts
 // a read if it can (keyRead.begin), and the watch is woken when a read of the key has ended or another read is free.
+// Both need room in the watch's allowance, unless the result is that of the watch's own read.
 func (f *feed) newest(w *watch, key string, pending pendingKey) (found readResult, ok bool) {
 	f.mu.Lock()
 	l := f.reads[key]
 	if l != nil && l.answers(w, pending) {
 		defer f.mu.Unlock()
-		last := l.last
-		w.lastKey = key
-		w.lastVersion = last.Version.Head
-		w.repeats = 0
-		found = readResult{version: last.Version, encoding: last.encoding}
-		if last.Version.Ballot().Compare(pending.least) < 0 {
-			found.unheard = last.Unheard
-		}
-		return found, true
+		return f.takeResult(w, l, pending)
 	}
 	failed := l != nil && l.tries > 0
+	begun := f.beginRead(w, key, pending)
+	f.mu.Unlock()
+
+	if begun != nil {
+		begun.start(w.req.Budget)
+	}
+	return readResult{failed: failed}, false
+}
+
+// takeResult is newest for a read that answers the pending key. The caller holds mu.
+func (f *feed) takeResult(w *watch, l *keyRead, pending pendingKey) (found readResult, ok bool) {
+	last := l.last
+	bytes := len(l.key) + len(last.Version.Value)
+	if l.reservation.owner == &w.ahead && !l.running {
+		f.release(l)
+	} else if !w.allowance.admit(&w.ahead, bytes) {
+		return readResult{}, false // The tenant pays for the delivery, even though another watch has read the value.
+	}
+	w.allowance.take(bytes)
+
+	w.lastKey = l.key
+	w.lastVersion = last.Version.Head
+	w.repeats = 0
+	found = readResult{version: last.Version, encoding: last.encoding}
+	if last.Version.Ballot().Compare(pending.least) < 0 {
+		found.unheard = last.Unheard
+	}
+	return found, true
+}
+
+// beginRead returns a read of a pending key that the caller must start after releasing mu, or nil if none can begin.
+func (f *feed) beginRead(w *watch, key string, pending pendingKey) *keyRead {
+	l := f.reads[key]
+	if l != nil && l.running {
+		return nil
+	}
+
+	bytes := f.sizes.of(key, pending.listedBytes)
+	retry := l != nil && l.tries > 0
+	var admitted bool
+	switch {
+	case retry:
+		admitted = w.allowance.admitRetry(&w.ahead, bytes, l.began)
+	case pending.listedBytes == 0 && len(w.ahead.reads) >= f.sizes.window():
+		w.allowance.full = true // The feed has seen too few values to trust its estimate with more reads.
+	default:
+		admitted = w.allowance.admit(&w.ahead, bytes)
+	}
+	if !admitted {
+		return nil
+	}
 
 	// Only the end of a read frees a key's entry, so a key gets none while no read can begin: the watch may leave.
 	if f.reading < maxReading {
 		l = f.readOf(key)
 	}
-	begun := l != nil && l.begin(pending.least, pending.reports >= w.ring.quorum || pending.least == coord.Ballot{})
-	if (l == nil || !l.running) && f.reading >= maxReading && !w.queued {
-		w.queued = true
-		f.queue = append(f.queue, w)
+	committed := pending.reports >= w.ring.quorum || pending.least == coord.Ballot{}
+	begun := l != nil && l.begin(pending.least, committed)
+	if !begun {
+		if f.reading >= maxReading && !w.queued {
+			w.queued = true
+			f.queue = append(f.queue, w)
+		}
+		return nil
 	}
-	f.mu.Unlock()
-	if begun {
-		l.start()
-	}
-	return readResult{failed: failed}, false
+
+	l.listedBytes = pending.listedBytes
+	w.ahead.reserve(l, bytes, retry)
+	w.allowance.paid = false
+	return l
 }
 
 // answers reports whether a watch can use the last read for a pending key. The caller holds feed.mu.
@@ -164,13 +218,16 @@ func (l *keyRead) wake() {
 }
 
 // start begins to read a changed key. If the first read missed the reported version, further reads ask all replicas.
-func (l *keyRead) start() {
+func (l *keyRead) start(payer coord.WatchBudget) {
 	f := l.feed
 	mode := protocol.ModeRead
 	if l.tries > 0 {
 		mode = protocol.ModeRepair
 	}
-	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, mode, &l.Transfer, l)
+	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, mode, &l.Transfer, l, func(bytes int) {
+		l.moved.Store(int64(bytes))
+		payer.Charge(bytes)
+	})
 }
 
 // pause returns how long to wait after the first report of a version, or after a read that has missed the version.
@@ -201,9 +258,8 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 		}
 	}
 	f.reading--
-	f.finished = append(f.finished, l)
-	f.bytes += len(l.Version.Value)
-	f.evict()
+	f.sizes.add(int(l.moved.Swap(0)), l.listedBytes)
+	f.keep(l)
 	f.audiences.wake(l.key)
 	f.wakeQueued()
 	if !l.missed(l.least) {

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -12,9 +13,9 @@ type announced struct {
 	version coord.Ballot
 	reports int
 	pause   *time.Timer
-	// wanted is unset if only watches that need a permit await the version.
+	// reader is the watch for which the key is read. It is nil if only watches that need a permit await the version.
 	// They are woken, and read once they have one.
-	wanted bool
+	reader *watch
 }
 
 // report takes a change from a node's log, and returns true if the caller must now call prefetch.
@@ -24,7 +25,7 @@ type announced struct {
 func (f *feed) report(c *coord.KeyChange) bool {
 	l := f.reads[c.Key]
 	awaited := false
-	wanted := false
+	var reader *watch
 	if l != nil && l.running {
 		return false
 	}
@@ -34,11 +35,13 @@ func (f *feed) report(c *coord.KeyChange) bool {
 			switch {
 			case w.lastKey == c.Key && includes(&w.lastVersion, c.Version, f.hub.wall) && w.repeats < minWindow:
 				w.repeats++
-			case cached, w.behind.Load(): // A read for a watch that is behind would be evicted before its use.
-				w.signal()
+			case cached, w.behind.Load(), w.busy.Load():
+				w.signal() // A read for a watch that is behind or busy could be outdated or evicted before its use.
 			case len(w.wake) == 0: // The feed reads no keys for a watch that has not reacted to its last signal.
 				awaited = true
-				wanted = wanted || !w.needsPermit
+				if !w.needsPermit {
+					reader = w
+				}
 			}
 		}
 	}
@@ -51,7 +54,7 @@ func (f *feed) report(c *coord.KeyChange) bool {
 		a = &announced{pause: time.AfterFunc(readPause, func() { f.prefetch(key) })}
 		f.announced[key] = a
 	}
-	a.wanted = a.wanted || wanted
+	a.reader = cmp.Or(reader, a.reader)
 	switch order := c.Version.Compare(a.version); {
 	case order > 0:
 		a.version = c.Version
@@ -65,24 +68,40 @@ func (f *feed) report(c *coord.KeyChange) bool {
 // prefetch starts to read an announced key. If no read can start now, the key's watches take over.
 func (f *feed) prefetch(key string) {
 	defer panics.Handle(f.fail)
-	if l, begun := f.beginPrefetch(key); begun {
-		l.start()
+	if l, reader := f.beginPrefetch(key); l != nil {
+		l.start(reader.req.Budget)
 	}
 }
 
-// beginPrefetch is the part of prefetch that needs the lock. If begun is set, the caller must start the read.
-func (f *feed) beginPrefetch(key string) (_ *keyRead, begun bool) {
+// beginPrefetch is the part of prefetch that needs the lock. It returns the read that the caller must start, or nil.
+func (f *feed) beginPrefetch(key string) (_ *keyRead, reader *watch) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	a := f.announced[key]
 	delete(f.announced, key)
-	if a.wanted && f.reading < maxReading {
+
+	bytes := f.sizes.of(key, 0)
+	if a.reader != nil && f.reading < maxReading && f.mayPrefetch(a.reader, bytes) {
 		l := f.readOf(key)
-		begun = !l.running && !includes(&l.Version.Head, a.version, f.hub.wall) && l.begin(a.version, true)
+		begun := !l.running && !includes(&l.Version.Head, a.version, f.hub.wall) && l.begin(a.version, true)
+		if begun {
+			l.listedBytes = 0
+			a.reader.ahead.reserve(l, bytes, false)
+			return l, a.reader
+		}
 	}
-	l := f.reads[key]
-	if l == nil || !l.running {
+
+	if l := f.reads[key]; l == nil || !l.running {
 		f.audiences.wake(key)
 	}
-	return l, begun
+	return nil, nil
+}
+
+// mayPrefetch reports whether a watch can keep, and pay for, another read of some size. The caller holds mu.
+func (f *feed) mayPrefetch(w *watch, bytes int) bool {
+	if w.resting || len(w.ahead.reads) >= f.sizes.window() {
+		return false
+	}
+	room, inDebt := w.room()
+	return !inDebt && int(w.ahead.bytes.Load())+bytes <= room
 }

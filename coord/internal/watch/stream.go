@@ -110,14 +110,6 @@ func (s *stream) startRemaining() {
 	}
 }
 
-// pauseOf calls the request's Pause, if it has one.
-func (s *stream) pauseOf(tenant string) (wait func(context.Context)) {
-	if s.req.Pause == nil {
-		return nil
-	}
-	return s.req.Pause(tenant)
-}
-
 // spawn starts a goroutine for which the stream's end waits. A panic ends the stream, because the tenant's changes
 // would otherwise be missed without notice.
 func (s *stream) spawn(run func(context.Context)) {

@@ -180,9 +180,6 @@ func (t *streamedTenant) watch(ctx context.Context, tenant *coord.Tenant) error 
 	t.stream.mu.Unlock()
 
 	s := t.stream
-	if wait := s.pauseOf(t.id); wait != nil {
-		wait(ctx) // A tenant in debt must not escape its pause through a new stream.
-	}
 	defer t.permit.release()
 	if err := t.permit.take(ctx, t.firstQueue(tenant)); err != nil {
 		return err
@@ -193,7 +190,10 @@ func (t *streamedTenant) watch(ctx context.Context, tenant *coord.Tenant) error 
 	if s.req.ListingDelay != nil {
 		req.ListingDelay = func() time.Duration { return s.req.ListingDelay(t.id) }
 	}
-	w, err := s.hub.newWatch(ctx, req, func(u coord.WatchUpdate) error { return a.forward(ctx, u) })
+	if s.req.Budget != nil {
+		req.Budget = s.req.Budget(t.id)
+	}
+	w, err := s.hub.newWatch(ctx, req, a.forward)
 	if err != nil {
 		return err
 	}

@@ -48,6 +48,10 @@ type watch struct {
 	wake     chan struct{} // wake (capacity 1) makes the watch take another step.
 	audience *audience
 	behind   atomic.Bool // behind is set while changes stay in the logs, because the next batch has no room.
+	busy     atomic.Bool // busy is set while the watch sends a message, or has keys that wait for its allowance.
+
+	ahead     readAhead
+	allowance allowance
 
 	// needsPermit is set for one of the many watches of a stream (see streamedTenant). Such a watch reads keys only
 	// while it has a permit, and sends one batch before it takes the next.
@@ -55,7 +59,7 @@ type watch struct {
 	countedLogs int // countedLogs is the watch's share of Hub.streamedLogs.
 
 	// feed.mu guards the next five fields.
-	resting bool // resting is set while a watch that needs a permit is idle or paused.
+	resting bool // resting is set while a watch that needs a permit is idle or paused, and once any watch has ended.
 	// lastKey is the key whose read the watch has used last. Further reports of lastVersion wake nobody.
 	lastKey     string
 	lastVersion coord.Head
@@ -91,7 +95,14 @@ func (h *Hub) Watch(ctx context.Context, req coord.WatchRequest, send func(coord
 	if err != nil {
 		return err
 	}
-	return w.run(ctx, w.step)
+	return w.run(ctx, func(ctx context.Context) error {
+		if w.mustPause() {
+			if err := w.pause(ctx); err != nil {
+				return err
+			}
+		}
+		return w.step(ctx)
+	})
 }
 
 // newWatch looks up the tenant, and returns a watch that has not begun.
@@ -101,6 +112,9 @@ func (h *Hub) newWatch(
 	_, tenant, err := h.cluster.Tenants.Await(ctx, req.Tenant, time.Time{})
 	if err != nil {
 		return nil, err
+	}
+	if req.Budget == nil {
+		req.Budget = unlimited{kv: h.kv, tenant: req.Tenant}
 	}
 	w := &watch{
 		hub: h, req: req, send: send, keyspace: tenant.Keyspace, began: time.Now(),
@@ -368,13 +382,14 @@ func (w *watch) list(ctx context.Context) error {
 	w.listAt = time.Time{}
 
 	page, err := w.hub.kv.Keys(ctx, coord.KeysRequest{
-		Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage, Undecided: true,
+		Tenant: w.req.Tenant, Prefix: w.req.Prefix, After: w.after, Limit: cluster.ChangesPage,
+		Undecided: true, Metadata: true,
 	}, w.hub.locks)
 	if err != nil {
 		return err
 	}
-	for _, key := range page.Keys {
-		w.follower.markListed(key, time.Now())
+	for i, key := range page.Keys {
+		w.follower.markListed(key, page.Metadata[i].Size, time.Now())
 	}
 	w.credit += len(page.Keys)
 	w.after = page.Next
@@ -403,6 +418,7 @@ func (w *watch) scheduleListing() {
 func (w *watch) update() error {
 	f := w.follower
 	f.seal()
+	w.beginReads()
 	if err := w.takeAll(&f.sealed); err != nil {
 		return err
 	}
@@ -413,6 +429,7 @@ func (w *watch) update() error {
 			return err
 		}
 	}
+	w.endReads()
 
 	// The token advances only after the messages above. With a later token, they would let a client resume past changes
 	// that it has not received.
@@ -556,5 +573,9 @@ func (w *watch) emit() error {
 		u.Token = append([]byte{}, w.follower.token...)
 	}
 	w.inResync = u.Resync
+	u.ReadAhead = int(w.ahead.bytes.Load())
+
+	w.busy.Store(true)
+	defer w.busy.Store(w.allowance.full)
 	return w.send(u)
 }

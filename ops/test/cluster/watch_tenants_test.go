@@ -263,29 +263,37 @@ func TestWatch_UnreachableTenantsHoldUpNoOther(t *testing.T) {
 	}}.run(t)
 }
 
+// oneReadBudget is a coord.WatchBudget that pays for one read, and then pauses for ever.
+type oneReadBudget struct {
+	charged atomic.Bool
+	pauses  *atomic.Int64
+}
+
+func (b *oneReadBudget) Room() (bytes int, inDebt bool) { return 1, b.charged.Load() }
+func (b *oneReadBudget) Charge(int)                     { b.charged.Store(true) }
+
+func (b *oneReadBudget) Pause(ctx context.Context) error {
+	b.pauses.Add(1)
+	<-ctx.Done()
+	return nil
+}
+
 func TestWatch_PausedTenantsHoldUpNoOther(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 		const limited = 20 // That is more than the permits for listings.
 		for i := range limited {
-			openShop(c, fmt.Sprint("shop-", i), 3, 1)
+			openShop(c, fmt.Sprint("shop-", i), 3, 2)
 		}
-		var charged sync.Map
 		var paused atomic.Int64
 		req := allShops()
-		req.Pause = func(tenant string) func(context.Context) {
-			if _, inDebt := charged.Load(tenant); !inDebt || tenant == "shop-free" {
+		req.Budget = func(tenant string) coord.WatchBudget {
+			if tenant == "shop-free" {
 				return nil
 			}
-			paused.Add(1)
-			return func(ctx context.Context) { <-ctx.Done() }
+			return &oneReadBudget{pauses: &paused}
 		}
 		copies := c.NewCopies()
-		defer watchTenants(c, req, func(u coord.TenantUpdate) error {
-			if len(u.Keys) > 0 {
-				charged.Store(u.Tenant, true)
-			}
-			return copies.Apply(u)
-		})()
+		defer watchTenants(c, req, copies.Apply)()
 		time.Sleep(time.Second / 2)
 		expect(c, "paused tenants", paused.Load(), limited)
 

@@ -167,7 +167,7 @@ func TestATenantThatWaitsDoesNotDelayItsStream(t *testing.T) {
 func TestAPausedWatchSendsHeartbeats(t *testing.T) {
 	t.Parallel()
 	withScale(t, 100, func(s *scale) {
-		s.store(coord.TypeString, []byte(largeText), "k")
+		s.store(coord.TypeString, []byte(largeText), "k", "later")
 		ctx, cancel := context.WithTimeout(s.Context(), 40*time.Second)
 		defer cancel()
 		stream, err := connectGRPC(s.site, "").(*grpcClient).stub.WatchKeys(ctx, &pb.WatchKeysRequest{
