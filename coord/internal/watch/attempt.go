@@ -38,6 +38,7 @@ func (a *attempt) step(ctx context.Context) error {
 	if err := a.wake(ctx); err != nil {
 		return err
 	}
+	a.watch.contention = a.permit.contention()
 
 	continuesBatch := a.inBatch()
 	if err := a.watch.step(ctx); err != nil {
@@ -52,15 +53,20 @@ func (a *attempt) step(ctx context.Context) error {
 	return a.reportSilence()
 }
 
-// yield gives the permit up, even in the middle of a batch, if the tenant must pause for its rate.
-// Any number of tenants may wait so, and therefore they keep no values.
+// yield gives the permit up, even in the middle of a batch, if the tenant must pause for its rate, or has used its time
+// slice. Any number of tenants may wait so, and therefore they keep no values.
 func (a *attempt) yield(ctx context.Context) error {
 	w := a.watch
-	if !w.mustPause() {
+	pauses := w.mustPause()
+	givesWay := w.contention == sliceUsed && w.ahead.empty()
+	if !pauses && !givesWay {
 		return nil
 	}
 	a.permit.release()
 	w.feed.setResting(w, true)
+	if !pauses {
+		return nil
+	}
 
 	began := time.Now()
 	err := w.pause(ctx)

@@ -10,7 +10,8 @@ import (
 
 // A tenant of a stream needs a permit to work. The number of permits bounds the values that the stream holds in memory,
 // and the requests that it has at the nodes. With one permit, a tenant starts its watch, sends one batch of changes, or
-// lists its keys.
+// lists its keys. If that outlasts a time slice while all permits are taken, the tenant sends what it has read, and
+// queues again.
 const (
 	permitsPerQueue = 16
 	// listedPerPermit is how many batches of a listing one permit covers. A broken connection voids every unfinished
@@ -19,6 +20,19 @@ const (
 	// permitPatience is how long a tenant keeps its permit without sending. A slow consumer does not count, because
 	// then every tenant would get a permit, and wait with its values in memory.
 	permitPatience = time.Second
+	// timeSlice is for how long a tenant starts reads with a permit that others may wait for. A slow consumer counts.
+	timeSlice = 250 * time.Millisecond
+	// listingSlice replaces timeSlice in the queue of listings, for the same reason as listedPerPermit.
+	listingSlice = 10 * time.Second
+)
+
+// contention says whether other tenants may be waiting for a tenant's permit.
+type contention uint8
+
+const (
+	uncontended contention = iota // The queue has a free permit.
+	contended
+	sliceUsed // The permit is contended, and its time slice is over.
 )
 
 // queue is what tenants wait in for a permit. Each queue is first in, first out, and never delays another.
@@ -49,6 +63,8 @@ type permit struct {
 	queues  *queues
 	timer   *time.Timer // timer calls forfeit. It is nil before the first permit.
 	batches int         // batches counts those that were sent with the present permit.
+	// sliceEnds is when the time slice of the present permit is over. No message postpones it.
+	sliceEnds time.Time
 
 	mu        sync.Mutex
 	held      *semaphore.Weighted // held is the queue whose permit the tenant has, or nil.
@@ -74,12 +90,34 @@ func (p *permit) take(ctx context.Context, in queue) error {
 	defer p.mu.Unlock()
 	p.held = p.queues[in]
 	p.batches = 0
+	p.sliceEnds = time.Now().Add(timeSlice)
+	if in == forListing {
+		p.sliceEnds = time.Now().Add(listingSlice)
+	}
 	if p.timer == nil {
 		p.timer = time.AfterFunc(permitPatience, p.forfeit)
 	} else {
 		p.timer.Reset(permitPatience)
 	}
 	return nil
+}
+
+// contention returns the state of the permit that the tenant holds.
+func (p *permit) contention() contention {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.held == nil {
+		return contended // The tenant has just forfeited the permit.
+	}
+	hasFree := p.held.TryAcquire(1)
+	switch {
+	case hasFree:
+		p.held.Release(1)
+		return uncontended
+	case time.Now().Before(p.sliceEnds):
+		return contended
+	}
+	return sliceUsed
 }
 
 // keepDuring calls send, and renews permitPatience afterwards. The permit does not expire meanwhile.

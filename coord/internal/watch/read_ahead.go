@@ -225,8 +225,11 @@ func (w *watch) beginReads() {
 	}
 
 	room, inDebt := w.room()
+	if w.contention != uncontended {
+		room = min(room, updateBytes) // The tenants that wait for a permit also wait until these bytes are sent.
+	}
 	mustPay := inDebt && !w.allowance.paid
-	w.allowance.renew(room, mustPay)
+	w.allowance.renew(room, mustPay || w.contention == sliceUsed)
 }
 
 // endReads frees the room that an update has not used, and makes sure that the keys which wait get another update.

@@ -56,7 +56,8 @@ type watch struct {
 	// needsPermit is set for one of the many watches of a stream (see streamedTenant). Such a watch reads keys only
 	// while it has a permit, and sends one batch before it takes the next.
 	needsPermit bool
-	countedLogs int // countedLogs is the watch's share of Hub.streamedLogs.
+	contention  contention // contention is that of the permit, as of the present step.
+	countedLogs int        // countedLogs is the watch's share of Hub.streamedLogs.
 
 	// feed.mu guards the next five fields.
 	resting bool // resting is set while a watch that needs a permit is idle or paused, and once any watch has ended.

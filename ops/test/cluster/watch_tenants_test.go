@@ -332,6 +332,52 @@ func TestWatch_AFloodingTenantAdvancesAndHoldsUpNoOther(t *testing.T) {
 	}}.run(t)
 }
 
+// As many tenants as there are permits have a batch that takes many messages.
+func TestWatch_LongBatchesHoldUpNoOtherTenant(t *testing.T) {
+	tier.Long(t)
+	scenario{cluster.Config{Nodes: 1, ReplicationFactor: 1, Coordinators: 1}, func(c *cluster.Cluster) {
+		const busy, keys = 16, 1000
+		var shops []*coord.Tenant
+		for i := range busy {
+			shops = append(shops, openShop(c, fmt.Sprint("shop-", i), 1, 0))
+		}
+		quiet := openShop(c, "shop-quiet", 1, 0)
+
+		var mu sync.Mutex
+		received := map[string]int{}
+		var longest atomic.Int64 // longest is the most keys of one tenant that have preceded the quiet tenant's.
+		written := make(chan struct{})
+		defer watchTenants(c, allShops(), func(u coord.TenantUpdate) error {
+			if len(u.Keys) == 0 {
+				return nil
+			}
+			mu.Lock()
+			received[u.Tenant] += len(u.Keys)
+			if u.Tenant == quiet.ID {
+				longest.Store(int64(slices.Max(slices.Collect(maps.Values(received)))))
+			}
+			mu.Unlock()
+			<-written
+			time.Sleep(time.Second / 2)
+			return nil
+		})()
+		time.Sleep(time.Second)
+
+		for _, shop := range shops {
+			c.Must(fillShop(c, shop, "first", 1))
+			time.Sleep(time.Second / 10) // The tenant waits for the consumer, so that all further keys form one batch.
+			c.Must(fillShop(c, shop, "k", keys))
+		}
+		close(written)
+		time.Sleep(time.Second * 3 / 4)
+		c.Must(fillShop(c, quiet, "k", 1))
+		c.Until("the quiet tenant's key arrives", func() bool { return longest.Load() > 0 })
+		if longest.Load() > keys*2/3 {
+			c.Errorf("the quiet tenant has waited for %d keys of a batch of %d", longest.Load(), keys)
+		}
+	}}.run(t)
+}
+
 // A consumer that takes nothing must not make the coordinator read the values of all tenants.
 func TestWatch_ASlowConsumerLimitsTheTenantsThatRead(t *testing.T) {
 	scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
