@@ -74,14 +74,13 @@ func (w resultWaiter) Found(r coord.ReadResult, err error) {
 }
 
 // StartTransfer starts a quorum read of a key, and returns at once. The waiter is called once the whole version that
-// was found is stored in the argument into. ctx limits only the wait for the tenant. charge replaces the function of
+// was found is stored in options.Transfer. ctx limits only the wait for the tenant. charge replaces the function of
 // ChargeTo for this read.
 //
 // Watches use StartTransfer instead of ReadKeys, because a slow key must not delay the events of other keys.
 // StartTransfer needs no goroutine for each key, and responds as soon as a client's read would.
 func (x *Executor) StartTransfer(
-	ctx context.Context, tenant, key string, mode protocol.ReadMode, into *protocol.Transfer, w coord.Waiter,
-	charge func(bytes int),
+	ctx context.Context, tenant, key string, options protocol.ReadOptions, w coord.Waiter, charge func(bytes int),
 ) {
 	if err := x.cluster.InFlight.Begin(); err != nil {
 		w.Found(coord.ReadResult{}, err)
@@ -97,7 +96,7 @@ func (x *Executor) StartTransfer(
 				w.Found(coord.ReadResult{}, err)
 				return
 			}
-			x.StartTransfer(ctx, tenant, key, mode, into, w, charge)
+			x.StartTransfer(ctx, tenant, key, options, w, charge)
 		}()
 		return
 	}
@@ -105,6 +104,6 @@ func (x *Executor) StartTransfer(
 	o := x.open(opRead, v, t, key, coord.Quorum, time.Time{})
 	o.waiter = w
 	o.meter = meter{requests: 1, charge: charge}
-	o.prepareRead(nil, protocol.ReadOptions{Mode: mode, Transfer: into})
+	o.prepareRead(nil, options)
 	o.start()
 }

@@ -26,10 +26,14 @@ type keyRead struct {
 	last *finishedRead
 
 	reservation reservation
-	listedBytes int // listedBytes is that of the pendingKey for which the read was started.
+	listedBytes int  // listedBytes is that of the pendingKey for which the read was started.
+	maxValue    int  // maxValue is the size up to which the running read fetches the value, or 0 for any size.
+	oversized   bool // oversized is set if the last read has found a value above its maxValue.
 	// moved is the size of the last value that the running read has moved. A read that fails has no other sign of it.
 	moved atomic.Int64
 }
+
+var errOversized = errors.New("the value is larger than expected")
 
 // finishedRead is the result of a successful read of a key. It never changes.
 type finishedRead struct {
@@ -122,6 +126,9 @@ func (f *feed) beginRead(w *watch, key string, pending pendingKey) *keyRead {
 	}
 
 	bytes := f.sizes.of(key, pending.listedBytes)
+	if l != nil && l.oversized {
+		bytes = coord.MaxValueBytes
+	}
 	retry := l != nil && l.tries > 0
 	var admitted bool
 	switch {
@@ -150,6 +157,11 @@ func (f *feed) beginRead(w *watch, key string, pending pendingKey) *keyRead {
 		return nil
 	}
 
+	// Many reads at once must not all find far more than expected, or they could fill the coordinator's memory.
+	l.maxValue = max(2*bytes, minMaxValue)
+	if l.oversized || w.ahead.empty() {
+		l.maxValue = 0
+	}
 	l.listedBytes = pending.listedBytes
 	w.ahead.reserve(l, bytes, retry)
 	w.allowance.paid = false
@@ -220,11 +232,11 @@ func (l *keyRead) wake() {
 // start begins to read a changed key. If the first read missed the reported version, further reads ask all replicas.
 func (l *keyRead) start(payer coord.WatchBudget) {
 	f := l.feed
-	mode := protocol.ModeRead
+	options := protocol.ReadOptions{Transfer: &l.Transfer, MaxValue: l.maxValue}
 	if l.tries > 0 {
-		mode = protocol.ModeRepair
+		options.Mode = protocol.ModeRepair
 	}
-	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, mode, &l.Transfer, l, func(bytes int) {
+	f.hub.kv.StartTransfer(f.ctx, f.tenant, l.key, options, l, func(bytes int) {
 		l.moved.Store(int64(bytes))
 		payer.Charge(bytes)
 	})
@@ -248,6 +260,12 @@ func (l *keyRead) Found(result coord.ReadResult, err error) {
 	if l.err == nil && l.Version.Expired(result.Now) {
 		l.Version.Stripped = true
 		l.Version.Value = nil
+	}
+	l.oversized = l.err == nil && l.Omitted && !l.Version.Stripped
+	if l.oversized {
+		// A version without its value must not reach a watch. The key is read again, like one whose read has failed.
+		l.err = errOversized
+		l.Transfer = protocol.Transfer{}
 	}
 	l.running = false
 	l.last = nil

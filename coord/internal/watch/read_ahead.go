@@ -14,6 +14,8 @@ const (
 	maxReadAhead = 4 << 20
 	// maxKept limits the bytes that a watch keeps if its reads find more than expected. It reads the rest again.
 	maxKept = 32 << 20
+	// minMaxValue is the size up to which a read always fetches its value, however small the expected one is.
+	minMaxValue = 256 << 10
 	// slowStart is how many values of unknown size a watch reads at once in a new feed.
 	// Each read that ends adds as many.
 	slowStart = 8

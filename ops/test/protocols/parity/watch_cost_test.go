@@ -154,6 +154,36 @@ func TestWatchKeepsValuesThatAreLargerThanExpected(t *testing.T) {
 	})
 }
 
+func TestWatchLeavesValuesOnTheNodesThatAreFarLargerThanExpected(t *testing.T) {
+	t.Parallel()
+	withScale(t, coord.NoLimit, func(s *scale) {
+		const count, size = 16, 4 * largeBytes
+		token := s.storeDocuments(0)
+		s.Fill("doc/small/", 100, "v")
+		s.store(coord.TypeString, make([]byte, size), numbered("doc/", count)...)
+
+		var delivered, mostAhead int64
+		before := s.fetched.Load()
+		_ = s.watchOneTenant(s.Context(), token, func(update *pb.WatchKeysResponse) error {
+			time.Sleep(slowMessage)
+			mostAhead = max(mostAhead, s.fetched.Load()-before-delivered)
+			for _, change := range update.Changes {
+				if len(change.Value) == 0 {
+					t.Errorf("%s has no value", change.Key)
+				}
+				delivered += int64(len(change.Value))
+			}
+			if delivered >= count*size {
+				return errWatchedEnough
+			}
+			return nil
+		})
+		if delivered < count*size || mostAhead > 5<<20 {
+			t.Errorf("the watch has delivered %d bytes, and has been %d bytes ahead", delivered, mostAhead)
+		}
+	})
+}
+
 func TestWatchReadsNoVersionThatItsSlowConsumerSkips(t *testing.T) {
 	t.Parallel()
 	withScale(t, coord.NoLimit, func(s *scale) {
