@@ -55,8 +55,8 @@ func (p *Page) Charge(w coord.Work) {
 // Reserve implements coord.PageAccount. The error is ErrNoMemory.
 func (p *Page) Reserve(bytes int) error { return p.memory.Grow(bytes) }
 
-// AwaitLoans waits until a tenant has paid for its large requests so far, such as the previous page of a query. It fails
-// with a *Rejection instead if that would take over half of the time until a deadline.
+// AwaitLoans waits until a tenant has paid for its large requests so far, such as the previous page of a query.
+// It fails with a *Rejection instead if that would take over half of the time until a deadline.
 func (l *Limiter) AwaitLoans(ctx context.Context, id string, deadline time.Time) error {
 	t := l.tenant(id, l.now())
 	t.mu.Lock()

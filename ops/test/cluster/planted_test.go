@@ -141,8 +141,8 @@ func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 		symptom  string
 	}{
 		{mutant.ScanTrustsOldReplicas, withPartitions, cluster.Inserts(3), "missed the key"},
-		{mutant.RoundOutlastsExpiry, mostlyTogether, cluster.Seats(), "through its cart, and released by a transaction"},
-		{mutant.RoundOutlastsExpiry, mostlyTogether, cluster.Seats(), "through its hold, and released by a query"},
+		{mutant.RoundOutlastsExpiry, mostlyTogether, cluster.Seats(), "its cart, and released by a transaction"},
+		{mutant.RoundOutlastsExpiry, mostlyTogether, cluster.Seats(), "its hold, and released by a query"},
 		{mutant.LockIsNotOpaque, withPartitions, cluster.Queries(), "must appear exactly once"},
 	} {
 		test := mutant.Test{Symptom: tc.symptom, Run: func(t *testing.T, seed uint64) error {

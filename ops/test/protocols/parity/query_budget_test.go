@@ -62,7 +62,8 @@ func (s *site) countAll(where, fields string) (count int) {
 			s.t.Fatalf("after %d keys: %+v", count, failed)
 		}
 		count += int(page.Count)
-		if token = page.Next; token == "" {
+		token = page.Next
+		if token == "" {
 			return count
 		}
 	}
@@ -110,7 +111,8 @@ func TestQueryThatCannotAffordItsCrowdedKeysFailsBeforeReadingThem(t *testing.T)
 
 		_, failed := queriers(s, "")["gRPC"](`{"tags[]":1}`, `"prefix":"d/"`)
 		reads := s.Engine().Queries.Reads.Load()
-		if failed.reason != "RATE_LIMIT_EXCEEDED" || !strings.Contains(failed.message, "locked or crowded") || reads > 0 {
+		explained := strings.Contains(failed.message, "locked or crowded")
+		if failed.reason != "RATE_LIMIT_EXCEEDED" || !explained || reads > 0 {
 			t.Errorf("after %d reads: %+v", reads, failed)
 		}
 	})
@@ -219,7 +221,7 @@ func TestQueryWaitsForLargeTransactionsInsteadOfReadingTheirKeys(t *testing.T) {
 				for _, prefix := range []string{"d/x", "d/y"} {
 					locked.Add(1)
 					hasLocked := sync.OnceFunc(locked.Done)
-					req := cluster.Transaction(nil, numbered(prefix, keysEach), func(found cluster.Values) cluster.Values {
+					req := cluster.Transaction(nil, numbered(prefix, keysEach), func(cluster.Values) cluster.Values {
 						hasLocked()
 						time.Sleep(100 * time.Millisecond)
 						return cluster.Values{prefix + "1": `{"a":1}`}
@@ -251,10 +253,12 @@ func TestCursorOfAFullPageShowsNoOtherDocument(t *testing.T) {
 		for _, order := range []string{`"order_by":["title"]`, `"order_by":["title"],"reverse":true`, `"scan":true`} {
 			found := 0
 			for token, first := "", true; first || token != ""; first = false {
-				page, _ := query(`{"public":true}`, fmt.Sprintf(`"prefix":"d/","limit":2,"page_token":%q,`, token)+order)
+				fields := fmt.Sprintf(`"prefix":"d/","limit":2,"page_token":%q,%s`, token, order)
+				page, _ := query(`{"public":true}`, fields)
 				found += len(page.Keys)
 				token = page.Next
-				if raw := must.Value(base64.RawURLEncoding.DecodeString(token))(s.t); strings.Contains(string(raw), "hidden") {
+				raw := must.Value(base64.RawURLEncoding.DecodeString(token))(s.t)
+				if strings.Contains(string(raw), "hidden") {
 					t.Errorf("with %s, the cursor after %q is %q", order, page.Keys, raw)
 				}
 			}
