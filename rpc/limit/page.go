@@ -22,6 +22,9 @@ type Page struct {
 	memory Reservation
 	bytes  int // bytes is what the page has been charged, and has neither spent nor borrowed yet.
 	loans  loans
+
+	// AwaitedLoans is set by the caller if the page has passed Limiter.AwaitLoans.
+	AwaitedLoans bool
 }
 
 // loans is what a request owes to both rates of a tenant. The tenant's mutex guards it.
@@ -115,7 +118,11 @@ func (l *Limiter) awaitPayment(ctx context.Context, t *tenant, owed *loans, late
 func (p *Page) End() {
 	// First pages wait for no loan, and could make it grow without end. Beyond what the pages that run at once may
 	// borrow, they put the tenant in debt, which rejects the next ones.
-	p.pay(minScanSlots * pageTime.Seconds())
+	maxLoan := minScanSlots * pageTime
+	if p.AwaitedLoans {
+		maxLoan = maxPromised // Each running query keeps one page in the loan, however well it paces itself.
+	}
+	p.pay(maxLoan.Seconds())
 	p.memory.Release()
 }
 

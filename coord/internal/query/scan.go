@@ -9,6 +9,10 @@ import (
 // listNames is the source of a scan: an ordinary listing with values. The nodes never filter, because each knows only
 // its own version, and would hide a key that a transaction is changing.
 func (p *page) listNames(ctx context.Context, after string, limit int) (stretch, error) {
+	if p.ends.IsZero() {
+		// A listing has no limit for its values' bytes, and the page has seen no value that would tell their size.
+		limit = min(limit, max(p.budget.bytesLeft()/coord.ShortValueBytes, 1))
+	}
 	req := coord.KeysRequest{
 		Tenant: p.Tenant, Prefix: p.Prefix, Reverse: p.Reverse, Values: true, Metadata: true,
 		Limit: limit, MaxVisited: max(min(p.budget.namesLeft(), maxVisited-p.budget.cost.Visited), 1),

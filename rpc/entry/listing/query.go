@@ -61,6 +61,7 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 	err = l.inSlot(ctx, q.Tenant, 0, func(pass *limit.Pass, _ int) (bytes int, err error) {
 		account := l.Limiter.BeginPage(ctx, q.Tenant, pass)
 		defer account.End()
+		account.AwaitedLoans = request.After != nil
 		request.Budget = account.Budget()
 		request.Account = account
 		page, err = l.Query(account, request)

@@ -268,3 +268,35 @@ func TestCursorOfAFullPageShowsNoOtherDocument(t *testing.T) {
 		}
 	})
 }
+
+func TestCountsAtOnceLeaveTheTenantItsOtherRequests(t *testing.T) {
+	long := `{"tags":[1],"b":1}` + strings.Repeat(" ", coord.ShortValueBytes)
+	for name, c := range map[string]struct {
+		value, fields string
+		counts, keys  int
+	}{
+		"two scans":           {long[:coord.ShortValueBytes], `,"scan":true`, 2, 200},
+		"eight with an index": {long, "", 8, 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRedis(t, settings{}, func(s *site, _ *redisClient) {
+				s.createIndex("d/", "tags[]")
+				s.putDocuments("d/%d", c.keys, c.value)
+				s.putDocument("other", "1")
+				s.limit(coord.LimitsChange{BytesPerSecond: new(int64(100_000))})
+
+				refused := s.refusedGetsDuring(func() {
+					var counting sync.WaitGroup
+					for range c.counts {
+						counting.Go(func() { s.countAll(`{"tags[]":1,"b":1}`, c.fields) })
+						time.Sleep(1500 * time.Millisecond)
+					}
+					counting.Wait()
+				})
+				if refused > c.counts { // A first page behind a long loan puts the tenant in debt for a moment.
+					t.Errorf("%d gets were refused", refused)
+				}
+			})
+		})
+	}
+}
