@@ -12,6 +12,9 @@ import (
 // of the new tokens, and all that would fill the bucket beyond its cushion. So each class can count on half of the
 // rate, and gets what the other leaves. A rate.Limiter cannot do that, because it serves reservations in order.
 //
+// Queries and watches have a loan of their own, and the two loans divide their half in the same way. A batch borrows
+// for one key at a time, and would otherwise wait behind a whole page for each.
+//
 // A bucket is not safe for concurrent use.
 type bucket struct {
 	rate   float64 // rate is in tokens per second.
@@ -19,12 +22,36 @@ type bucket struct {
 	at     time.Time
 	taken  int64 // taken is the total of all tokens that were spent or borrowed.
 
-	loan     float64
-	paid     float64 // paid is the total that has ever left the loan.
+	loans    [borrowers]loan
 	promised float64 // promised is what admitted requests have yet to add to the loan (see installments).
 
 	watchesPaidUpAt float64 // watchesPaidUpAt is the result of the last owe for a watch (see Limiter.ChargeWatch).
 }
+
+// borrower says whose loan is meant.
+type borrower int
+
+const (
+	largeRequests borrower = iota
+	queriesAndWatches
+
+	borrowers = iota
+)
+
+// loan is a number of tokens that are paid in the order in which they were borrowed.
+type loan struct {
+	owed float64
+	paid float64 // paid is the total that has ever left the loan.
+}
+
+func (l *loan) pay(tokens float64) {
+	tokens = min(tokens, l.owed)
+	l.owed -= tokens
+	l.paid += tokens
+}
+
+// owed returns the sum of both loans.
+func (b *bucket) owed() float64 { return b.loans[largeRequests].owed + b.loans[queriesAndWatches].owed }
 
 // newBucket returns a full bucket, or nil for coord.NoLimit.
 func newBucket(perSecond int64) *bucket {
@@ -44,9 +71,12 @@ func (b *bucket) refill(now time.Time) {
 		fresh = now.Sub(b.at).Seconds() * b.rate
 		b.at = now
 	}
-	payment := min(b.loan, max(fresh/2, b.tokens+fresh-b.cushion()))
-	b.loan -= payment
-	b.paid += payment
+	payment := min(b.owed(), max(fresh/2, b.tokens+fresh-b.cushion()))
+	requests, readers := &b.loans[largeRequests], &b.loans[queriesAndWatches]
+	forRequests := max(payment/2, payment-readers.owed)
+	forReaders := max(payment/2, payment-requests.owed)
+	requests.pay(forRequests)
+	readers.pay(forReaders)
 	b.tokens = min(b.tokens+fresh-payment, b.rate)
 }
 
@@ -57,12 +87,13 @@ func (b *bucket) spend(n int, now time.Time) {
 	b.taken += int64(n)
 }
 
-// owe adds n tokens to the loan, and returns the value of b.paid at which they have been paid.
-func (b *bucket) owe(n int, now time.Time) float64 {
+// owe adds n tokens to a loan, and returns the value of loan.paid at which they have been paid.
+func (b *bucket) owe(who borrower, n int, now time.Time) float64 {
 	b.refill(now)
-	b.loan += float64(n)
+	l := &b.loans[who]
+	l.owed += float64(n)
 	b.taken += int64(n)
-	return b.paid + b.loan
+	return l.paid + l.owed
 }
 
 // affords reports whether n tokens are few enough to be spent at once.
@@ -79,9 +110,9 @@ func (b *bucket) until(tokens float64, now time.Time) time.Duration {
 	case missing <= 0:
 		return 0
 	case tokens > b.cushion():
-		return b.timeFor(missing + b.loan)
+		return b.timeFor(missing + b.owed())
 	}
-	return b.timeFor(missing + min(missing, b.loan))
+	return b.timeFor(missing + min(missing, b.owed()))
 }
 
 // maxPromised limits what admitted requests may have yet to pay, in time at the full rate.
@@ -90,7 +121,7 @@ const maxPromised = 10 * time.Second
 // congestion returns for how long at least the bucket takes no further large request, or 0.
 func (b *bucket) congestion(now time.Time) time.Duration {
 	b.refill(now)
-	return b.timeFor(max(b.loan-b.cushion(), b.promised-b.rate*maxPromised.Seconds()))
+	return b.timeFor(max(b.loans[largeRequests].owed-b.cushion(), b.promised-b.rate*maxPromised.Seconds()))
 }
 
 // maxDebt caps a computed wait, so that the duration cannot overflow.
@@ -107,13 +138,14 @@ func (b *bucket) hasLoan(now time.Time) bool {
 		return false
 	}
 	b.refill(now)
-	return b.loan > 0
+	return b.owed() > 0
 }
 
 // installments is how one large request pays a bucket as it goes. The zero value has nothing to pay, and never waits.
 // It needs the same lock as its bucket.
 type installments struct {
 	bucket   *bucket
+	borrower borrower
 	left     int     // left is the known cost that is not in the loan yet.
 	paidUpAt float64 // paidUpAt is the result of the last bucket.owe.
 }
@@ -131,7 +163,7 @@ func (p *installments) setLeft(left int) {
 // owe adds the next n tokens of the request to the loan.
 func (p *installments) owe(n int, now time.Time) {
 	if p.bucket != nil && n > 0 {
-		p.paidUpAt = p.bucket.owe(n, now)
+		p.paidUpAt = p.bucket.owe(p.borrower, n, now)
 		p.setLeft(max(p.left-n, 0))
 	}
 }
@@ -142,7 +174,7 @@ func (p *installments) unpaid(now time.Time) float64 {
 		return 0
 	}
 	p.bucket.refill(now)
-	return max(p.paidUpAt-p.bucket.paid, 0)
+	return max(p.paidUpAt-p.bucket.loans[p.borrower].paid, 0)
 }
 
 // lead is how far a request may run ahead of its payments. Otherwise the loan would be empty, and lose its share

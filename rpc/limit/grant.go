@@ -355,7 +355,7 @@ func (g *Grant) EndDeletion() {
 	b.refill(now)
 	if missing := int(g.deletion.floor - b.tokens); missing > 0 {
 		b.spend(-missing, now)
-		b.owe(missing, now)
+		b.owe(largeRequests, missing, now)
 	}
 }
 

@@ -14,8 +14,8 @@ const minPageBytes = 16 << 10
 
 // Page is the coord.PageAccount of one page of a query, and the context for its scans.
 //
-// A page that costs little pays like a single operation. A costly one pays like a large request (see bucket), so a
-// query of many pages leaves half of each rate to the tenant's other requests.
+// A page that costs little pays like a single operation. A costly one takes a loan (see bucket), so a
+// query of many pages leaves half of each rate to the tenant's small requests.
 type Page struct {
 	*DeferredScans
 	pass   *Pass
@@ -58,7 +58,7 @@ func (p *Page) Charge(w coord.Work) {
 // Reserve implements coord.PageAccount. The error is ErrNoMemory.
 func (p *Page) Reserve(bytes int) error { return p.memory.Grow(bytes) }
 
-// AwaitLoans waits until a tenant has paid for its large requests so far, such as the previous page of a query.
+// AwaitLoans waits until a tenant has paid for its queries and watches so far, such as for the previous page.
 // It fails with a *Rejection instead if that would take over half of the time until a deadline.
 func (l *Limiter) AwaitLoans(ctx context.Context, id string, deadline time.Time) error {
 	t := l.tenant(id, l.now())
@@ -73,7 +73,7 @@ func behindLoan(b *bucket) installments {
 	if b == nil {
 		return installments{}
 	}
-	return installments{bucket: b, paidUpAt: b.owe(0, time.Now())}
+	return installments{bucket: b, borrower: queriesAndWatches, paidUpAt: b.owe(queriesAndWatches, 0, time.Now())}
 }
 
 // Pace implements coord.PageAccount. The error is a *Rejection, or that of ctx.
@@ -107,7 +107,7 @@ func (l *Limiter) awaitPayment(ctx context.Context, t *tenant, owed *loans, late
 			return nil
 		case now.Add(wait).After(latest):
 			l.limited.Add(1)
-			return reject(ErrRate, retryAfter(wait), "queries and large requests use their share of the tenant's rates")
+			return reject(ErrRate, retryAfter(wait), "queries and watches use their share of the tenant's rates")
 		case !backoff.Sleep(ctx, max(wait, time.Millisecond)):
 			return context.Cause(ctx)
 		}
@@ -154,10 +154,11 @@ func (p *Page) pay(maxLoan float64) {
 // seconds at the full rate.
 func (p *installments) spendOrBorrow(b *bucket, n int, maxLoan float64) {
 	now := time.Now()
-	if b.affords(n, now) || b.loan > maxLoan*b.rate {
+	if b.affords(n, now) || b.loans[queriesAndWatches].owed > maxLoan*b.rate {
 		b.spend(n, now)
 		return
 	}
 	p.bucket = b
+	p.borrower = queriesAndWatches
 	p.owe(n, now)
 }

@@ -2,11 +2,11 @@ package limit
 
 import "time"
 
-// The watches of a tenant pay the byte rate like one large request (see bucket). They share one debt, so that a client
+// The watches of a tenant pay the byte rate by a loan (see bucket). They share one debt, so that a client
 // cannot escape it with a new watch.
 const (
 	// A watch reads ahead at most 1/readAheadShare of a second's bytes, and of the tenant's free memory. Reading and
-	// delivering them then keeps the loan below the size at which other large requests are rejected.
+	// delivering them then keeps the debt below maxWatchDebt.
 	readAheadShare = 8
 	// maxWatchDebt is the debt beyond which a tenant can start no further watch.
 	maxWatchDebt = time.Second / 2
@@ -28,14 +28,14 @@ func (l *Limiter) ChargeWatch(id string, bytes int) {
 	}
 	l.charged.Add(uint64(bytes))
 
-	// Spare tokens come first, or a watch of a few small values would wait for the whole loan of other large requests.
+	// Spare tokens come first, or a watch of a few small values would wait for the whole loan of the tenant's queries.
 	at := time.Now()
 	b.refill(at)
 	if b.tokens-float64(bytes) >= b.cushion()/2 {
 		b.spend(bytes, at)
 		return
 	}
-	b.watchesPaidUpAt = b.owe(bytes, at)
+	b.watchesPaidUpAt = b.owe(queriesAndWatches, bytes, at)
 }
 
 // WatchRoom returns how many bytes a watch of a tenant may read ahead, and whether it must first wait for WatchDebt.
@@ -98,6 +98,6 @@ func (b *bucket) watchDebt() time.Duration {
 	if b == nil {
 		return 0
 	}
-	watches := installments{bucket: b, paidUpAt: b.watchesPaidUpAt}
+	watches := installments{bucket: b, borrower: queriesAndWatches, paidUpAt: b.watchesPaidUpAt}
 	return watches.wait(time.Now())
 }

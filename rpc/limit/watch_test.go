@@ -7,10 +7,10 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-func TestAFewBytesOfAWatchDoNotWaitForOtherLargeRequests(t *testing.T) {
+func TestAFewBytesOfAWatchDoNotWaitForQueries(t *testing.T) {
 	l := New(Options{Tenant: coord.TenantLimits{BytesPerSecond: 1000}})
 	l.ChargeWatch("shop", 1)
-	l.tenant("shop", l.now()).bytes.owe(1_000_000, time.Now())
+	l.tenant("shop", l.now()).bytes.owe(queriesAndWatches, 1_000_000, time.Now())
 
 	l.ChargeWatch("shop", 100)
 	if _, inDebt := l.WatchRoom("shop"); inDebt {

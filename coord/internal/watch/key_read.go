@@ -157,15 +157,20 @@ func (f *feed) beginRead(w *watch, key string, pending pendingKey) *keyRead {
 		return nil
 	}
 
-	// Many reads at once must not all find far more than expected, or they could fill the coordinator's memory.
-	l.maxValue = max(2*bytes, minMaxValue)
-	if l.oversized || w.ahead.empty() {
-		l.maxValue = 0
-	}
 	l.listedBytes = pending.listedBytes
+	l.limitValue(&w.ahead, bytes)
 	w.ahead.reserve(l, bytes, retry)
 	w.allowance.paid = false
 	return l
+}
+
+// limitValue sets the maxValue of a read that is about to join a watch's other reads, and expects some bytes. Many
+// reads at once must not all find far more than expected, or they could fill the coordinator's memory.
+func (l *keyRead) limitValue(others *readAhead, expected int) {
+	l.maxValue = max(2*expected, minMaxValue)
+	if l.oversized || others.empty() {
+		l.maxValue = 0
+	}
 }
 
 // answers reports whether a watch can use the last read for a pending key. The caller holds feed.mu.

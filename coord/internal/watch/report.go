@@ -83,9 +83,11 @@ func (f *feed) beginPrefetch(key string) (_ *keyRead, reader *watch) {
 	bytes := f.sizes.of(key, 0)
 	if a.reader != nil && f.reading < maxReading && f.mayPrefetch(a.reader, bytes) {
 		l := f.readOf(key)
-		begun := !l.running && !includes(&l.Version.Head, a.version, f.hub.wall) && l.begin(a.version, true)
+		// A key whose value was oversized waits until a watch has room for it.
+		begun := !l.running && !l.oversized && !includes(&l.Version.Head, a.version, f.hub.wall) && l.begin(a.version, true)
 		if begun {
 			l.listedBytes = 0
+			l.limitValue(&a.reader.ahead, bytes)
 			a.reader.ahead.reserve(l, bytes, false)
 			return l, a.reader
 		}

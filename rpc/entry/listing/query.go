@@ -50,7 +50,7 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 	request.MaxBytes = maxBytes
 	request.Scheduler = l.Limiter
 
-	// A first page is usually small, and must not wait for the tenant's batches.
+	// A first page is usually small, and must not wait for the tenant's long queries.
 	if request.After != nil {
 		if err := l.Limiter.AwaitLoans(ctx, q.Tenant, limit.Within(ctx, l.Timeout)); err != nil {
 			return Matches{}, err

@@ -31,6 +31,7 @@ func TestEachVersionIsChargedOnce(t *testing.T) {
 			"MSETNX k 1 c 1 e 1":     4, // The lock and the unlock each fetch and write the value.
 		} {
 			s.store(coord.TypeString, []byte(largeText), "k")
+			c.expect("PERSIST k -> 1") // With a TTL, two keys would need locks.
 			got := s.weigh(func() { c.do(strings.Fields(strings.Replace(command, "VALUE", largeText, 1))...) })
 			if more := got.charged - values*largeBytes; more < 0 || more > 1<<10 {
 				t.Errorf("%s: %+v, want a charge of %d values", command, got, values)

@@ -49,9 +49,10 @@ func TestEntriesCountForTheByteRate(t *testing.T) {
 		for command, want := range map[string]int64{
 			"SET d/k DOC": 1, "SET d/k DOC XX": 1, "SET d/k DOC KEEPTTL": 1, "MSET d/a DOC d/b DOC": 2,
 			"EXPIRE d/k 500": 1, "PERSIST d/k": 1, "GETEX d/k EX 500": 1, "SETRANGE d/k 10 x": 1,
-			"RENAME d/k d/r": 1, "COPY p/k d/c": 1, "EVAL redis.call('expire',KEYS[1],500) 1 d/k": 1,
+			"COPY p/k d/c": 1, "EVAL redis.call('expire',KEYS[1],500) 1 d/k": 1,
 			"MSETNX d/x DOC y 1": 1, "GET d/k": 0, "DEL d/k": 0, "SET p/k DOC": 0,
 
+			"RENAME d/k d/r":      2, // The TTL needs locks. The lock of d/k writes its entries, and so does d/r.
 			"MSETNX d/l DOC MANY": 1,
 			"MSETNX d/k 1 MANY":   2, // The lock and the unlock each write the entries of the unchanged value.
 		} {

@@ -269,6 +269,26 @@ func TestCursorOfAFullPageShowsNoOtherDocument(t *testing.T) {
 	})
 }
 
+func TestBatchGetsItsShareBesideACount(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		s.createIndex("d/", "tags[]")
+		s.putDocuments("d/%d", 600, `{"tags":[1],"b":1}`+strings.Repeat(" ", coord.ShortValueBytes))
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(50))})
+		var counting sync.WaitGroup
+		counting.Go(func() { s.countAll(`{"tags[]":1,"b":1}`, "") })
+		defer counting.Wait()
+		time.Sleep(time.Second)
+
+		c := connectGRPC(s, "").(*grpcClient)
+		batch := &pb.BatchReadRequest{TenantId: cluster.Tenant, Keys: numbered("d/", 100)}
+		for _, r := range must.Value(c.stub.BatchRead(c.ctx, batch))(s.t).Results {
+			if failed := statusResult(r.Status); failed.reason != "" {
+				s.t.Fatalf("a key of the batch: %+v", failed)
+			}
+		}
+	})
+}
+
 func TestCountsAtOnceLeaveTheTenantItsOtherRequests(t *testing.T) {
 	long := `{"tags":[1],"b":1}` + strings.Repeat(" ", coord.ShortValueBytes)
 	for name, c := range map[string]struct {
