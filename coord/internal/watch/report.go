@@ -83,8 +83,8 @@ func (f *feed) beginPrefetch(key string) (_ *keyRead, reader *watch) {
 	bytes := f.sizes.of(key, 0)
 	if a.reader != nil && f.reading < maxReading && f.mayPrefetch(a.reader, bytes) {
 		l := f.readOf(key)
-		// A key whose value was oversized waits until a watch has room for it.
-		begun := !l.running && !l.oversized && !includes(&l.Version.Head, a.version, f.hub.wall) && l.begin(a.version, true)
+		mayBegin := !l.running && !l.oversized // An oversized value waits until a watch has room for it.
+		begun := mayBegin && !includes(&l.Version.Head, a.version, f.hub.wall) && l.begin(a.version, true)
 		if begun {
 			l.listedBytes = 0
 			l.limitValue(&a.reader.ahead, bytes)
