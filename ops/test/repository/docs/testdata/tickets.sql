@@ -19,3 +19,6 @@ INSERT INTO tickets (customer_id, id, price) VALUES (8, -1, 0.10);
 ALTER ROLE CURRENT_USER SET timezone = 'Asia/Kolkata';
 ALTER ROLE CURRENT_USER SET client_encoding = 'LATIN1';
 ALTER ROLE CURRENT_USER SET datestyle = 'German';
+ALTER ROLE CURRENT_USER SET extra_float_digits = 0;
+ALTER ROLE CURRENT_USER SET intervalstyle = 'iso_8601';
+ALTER ROLE CURRENT_USER SET bytea_output = 'escape';
