@@ -263,3 +263,14 @@ func TestImportNamesAnUnusableCustomerOrKeyWithoutItsRow(t *testing.T) {
 		selectRows("SELECT 1 AS customer_id"),
 		failing(copyTable, "ROWS has no column 'id', want one of ['customer_id']"))
 }
+
+func TestImportSetsNoCounterFromRowsThatAPolicyFilters(t *testing.T) {
+	t.Parallel()
+	steps := guideSteps(t, sectionOf(t, "From Postgres", "operations/import.md"))
+	setCounters := steps[len(steps)-1].commands
+
+	importTable(t,
+		runSQL(t, "policies.sql"),
+		guideStep{commands: "export PGUSER=app PGPASSWORD=app"},
+		guideStep{commands: "{ " + setCounters + "; } || true", want: `ERROR: …row-level security…"tickets"`})
+}
