@@ -63,3 +63,36 @@ func TestQueriesOfTheClient(t *testing.T) {
 		t.Errorf("without an index: %v", err)
 	}
 }
+
+func TestQueryTakesOperatorsOnlyFromAWhere(t *testing.T) {
+	t.Parallel()
+	c := pairdbtest.Start(t).NewTenant().Client
+	must.Succeed(t, c.Put(t.Context(), "user/ada", []byte(`{"token": "8f3a61"}`)))
+
+	var request client.Where
+	must.Succeed(t, json.Unmarshal([]byte(`{"token": {">": ""}}`), &request))
+	type bound struct {
+		Above string `json:">"`
+	}
+	for _, value := range []any{request["token"], json.RawMessage(` {">": ""}`), map[string]string{">": ""}, &bound{}} {
+		count, err := c.Count(t.Context(), client.Query{Where: client.Where{"token": value}, Scan: true})
+		if !errors.Is(err, client.ErrInvalidRequest) || !strings.Contains(err.Error(), "client.Where{") {
+			t.Errorf("a %T finds %d keys, with the error %v", value, count, err)
+		}
+	}
+}
+
+func TestQueryFindsAMissingFieldByNil(t *testing.T) {
+	t.Parallel()
+	c := pairdbtest.Start(t).NewTenant().Client
+	users := map[string][]byte{"user/ada": []byte(`{"token": "8f3a61"}`), "user/eve": []byte(`{}`)}
+	must.Succeed(t, c.PutMany(t.Context(), users))
+
+	for _, value := range []any{nil, (*string)(nil)} {
+		q := client.Query{Where: client.Where{"token": value}, Scan: true, Limit: 2}
+		page, _, err := c.QueryPage(t.Context(), q, "")
+		if err != nil || len(page) != 1 || page[0].Key != "user/eve" {
+			t.Errorf("a %T finds %v, with the error %v", value, page, err)
+		}
+	}
+}

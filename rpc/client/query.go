@@ -24,7 +24,36 @@ import (
 // Values are encoded as by package encoding/json, so a time.Time or a json.Number is exact.
 //
 //	Where{"status": Where{"in": []string{"open", "paid"}}, "placed": Where{"<": yesterday}}
+//
+// Only a Where holds operators. Any other value that encodes as an object is refused, because it may come from a
+// request. A value that encodes as null, such as a nil pointer, matches every key whose field is null or missing.
 type Where map[string]any
+
+// encode returns the conditions as a JSON object. An error names the field, but not the value.
+func (w Where) encode() (string, *Error) {
+	if w == nil {
+		return "", nil
+	}
+	members := make(map[string]json.RawMessage, len(w))
+	for field, condition := range w {
+		encoded, err := json.Marshal(condition)
+		if err != nil {
+			return "", invalid(false, fmt.Sprintf("Where: the field %q is no JSON: %v", field, err))
+		}
+		// The coordinator takes any object for operators, so the sender of a decoded value could choose them.
+		if _, isWhere := condition.(Where); !isWhere && encoded[0] == '{' {
+			return "", invalid(false, fmt.Sprintf(`Where: the field %q has an object of the type %T, `+
+				`want a plain value, or operators as in client.Where{">=": 5000}`, field, condition))
+		}
+		members[field] = encoded
+	}
+
+	object, err := json.Marshal(members)
+	if err != nil {
+		return "", invalid(false, "Where is no JSON: "+err.Error())
+	}
+	return string(object), nil
+}
 
 // Query selects keys by their JSON values.
 type Query struct {
@@ -93,12 +122,9 @@ func (c *Client) queryPages(
 	if q.Limit < 0 {
 		return invalid(false, fmt.Sprintf("Limit is %d, want at least 0", q.Limit))
 	}
-	var where []byte
-	if q.Where != nil {
-		var err error
-		if where, err = json.Marshal(q.Where); err != nil {
-			return invalid(false, "Where is no JSON: "+err.Error())
-		}
+	where, refusal := q.Where.encode()
+	if refusal != nil {
+		return refusal
 	}
 
 	left := cmp.Or(q.Limit, math.MaxInt)
@@ -108,7 +134,7 @@ func (c *Client) queryPages(
 			size = coord.MaxScanPage
 		}
 		page := &queryPage{message: &coordinatorpb.QueryKeysRequest{
-			Prefix: q.Prefix, Where: string(where), OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
+			Prefix: q.Prefix, Where: where, OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
 			Count: count, IncludeValues: !count, Limit: int32(min(size, left)), PageToken: cursor,
 		}}
 		if err := page.fetch(ctx, c); err != nil {

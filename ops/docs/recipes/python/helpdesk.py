@@ -109,9 +109,9 @@ def change_ticket(number: int) -> Json:
 
 @app.get("/tickets")
 def list_tickets() -> Json:
-    where: Json = {"status": request.args.get("status") or {"in": STATUSES}}
+    where: Json = {"status": request.args.get("status") or pairdb.op({"in": STATUSES})}
     if "assignee" in request.args:
-        where["assignee"] = request.args["assignee"] or None
+        where["assignee"] = request.args["assignee"] or pairdb.op({"=": None})
     page, cursor = customer().query_page(
         "ticket/",
         where,
@@ -129,7 +129,7 @@ def dashboard() -> Json:
     return {
         "open": db.count("ticket/", {"status": "open"}),
         "waiting": db.count("ticket/", {"status": "waiting"}),
-        "unassigned": db.count("ticket/", {"status": "open", "assignee": None}),
+        "unassigned": db.count("ticket/", {"status": "open", "assignee": pairdb.op({"=": None})}),
         "overdue": db.count("ticket/", {"status": "open", "overdue": True}),
     }
 

@@ -4,9 +4,9 @@ import logging
 from contextlib import suppress
 from typing import Any
 
-from pairdb import Client, ConditionNotMet, PairDBError, TenantNotFound
+from pairdb import Client, ConditionNotMet, PairDBError, TenantNotFound, op
 
-OLD = {"priority": None}  # A missing field equals None, so the new index finds the tickets that lack it.
+OLD = {"priority": op({"=": None})}  # A missing field equals None, so the new index finds the tickets that lack it.
 log = logging.getLogger(__name__)
 
 

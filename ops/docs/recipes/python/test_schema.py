@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from pairdb import Client
+from pairdb import Client, op
 from pairdb.testing import Cluster
 
 from schema import backfill, upgraded
@@ -109,7 +109,7 @@ def test_a_constant_default_needs_no_backfill(pairdb_cluster: Cluster, client: C
     acme = new_tenant(client, "acme", "Printer")
     acme.put("ticket/1", {"priority": "normal", "created": 1})
     acme.put("ticket/2", {"priority": "high", "created": 2})
-    normal = acme.query("ticket/", {"priority": {"in": ["normal", None]}}, order_by="created")
+    normal = acme.query("ticket/", {"priority": op({"in": ["normal", None]})}, order_by="created")
     assert [entry.key for entry in normal] == ["ticket/0", "ticket/1"]
 
 

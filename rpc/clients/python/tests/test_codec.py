@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 import pytest
 
@@ -64,6 +65,20 @@ def test_times_are_stored_as_queries_compare_them(pairdb_client: pairdb.Client) 
     [entry] = pairdb_client.query("k", {"sent": sent, "due": date(2026, 6, 1)}, scan=True)
     assert entry.json() == {"sent": "2026-05-01T09:00:00+00:00", "due": "2026-06-01"}
     assert entry.decode(Reminder) == Reminder(sent, date(2026, 6, 1))
+
+
+@dataclass
+class Device:
+    id: UUID
+    owner: UUID | None
+
+
+def test_uuid_is_stored_as_queries_compare_it(pairdb_client: pairdb.Client) -> None:
+    device = Device(UUID("A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11"), UUID(int=1))
+    pairdb_client.put("k", device)
+    [entry] = pairdb_client.query("k", {"id": device.id, "owner": pairdb.op({"in": [device.owner]})}, scan=True)
+    assert entry.json()["id"] == "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
+    assert entry.decode(Device) == device
 
 
 @pytest.mark.parametrize("text", ["09:00:00.12Z", "11:00:00.120000999+02:00"])

@@ -1,16 +1,18 @@
 """Queries and indexes."""
 
 import asyncio
+import json
 import re
 from collections.abc import Iterable
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 import pytest
 from conftest import Connect, Relay, failure
 
-from pairdb import AsyncClient, Client, Entry, IndexBuilding, IndexNotFound, InvalidRequest
+from pairdb import AsyncClient, Client, Entry, IndexBuilding, IndexNotFound, InvalidRequest, op
 from pairdb._errors import error_for
 from pairdb.testing import Cluster
 
@@ -40,7 +42,7 @@ def test_results_are_ordered_and_have_versions(db: Client) -> None:
     for order in db.query("order/", OPEN, order_by="placed", reverse=True, limit=2):
         db.put(order.key, order.json() | {"status": "packed"}, if_version=order.version)
     assert placed(db.query("order/", {"status": "packed"}, order_by="placed")) == [46, 48]
-    assert db.count("order/", {"status": {"in": {"open", "packed"}}, "placed": {">=": 40}}) == 5
+    assert db.count("order/", {"status": op({"in": {"open", "packed"}}), "placed": op({">=": 40})}) == 5
     assert list(db.query("order/", OPEN, limit=0)) == []
     assert db.query_page("order/", {"status": "lost"}) == ([], None)
 
@@ -83,7 +85,8 @@ def test_count_adds_up_all_pages_or_fails(blocking: Client, connect: Connect, re
         (Decimal("0.10000000000000000001"), "0.10000000000000000001", "0.1"),
         (Decimal("1E+3"), "1000", '"1000"'),
         (True, "true", "1"),
-        (None, "null", "0"),
+        (op({"=": None}), "null", "0"),
+        (UUID(int=10), '"00000000-0000-0000-0000-00000000000a"', "10"),
         (date(2026, 5, 1), '"2026-05-01"', '"2026-05-02"'),
         (datetime(2026, 5, 1, 2, tzinfo=timezone(timedelta(hours=2))), '"2026-05-01T00:00:00Z"', '"2026-05-01"'),
     ],
@@ -95,9 +98,33 @@ def test_native_values_compare_exactly(blocking: Client, value: object, equal: s
 
 @pytest.mark.parametrize("value", [float("nan"), Decimal("Inf"), datetime(2026, 5, 1), b"a", [1], {1: 1}, "\ud800"])
 def test_unclear_values_are_refused_by_their_field(value: object) -> None:
-    for condition in (value, {"<": value}, {"in": [value]}):
+    for condition in (value, op({"<": value}), op({"in": [value]})):
         with pytest.raises(InvalidRequest, match="owner"):
             Client("127.0.0.1:1").count("order/", {"owner": condition})
+
+
+@pytest.mark.parametrize("sent", ['{">": ""}', '{"_operands": {">": ""}}', "null", '["secret"]'])
+def test_json_from_a_request_cannot_be_an_operator(connect: Connect, relay: Relay, sent: str) -> None:
+    error = failure(connect(relay.address).count, "user/", {"token": json.loads(sent)}, scan=True)
+    assert isinstance(error, InvalidRequest)
+    assert re.search(r"'token'.* op\(", str(error))
+    assert not relay.take(ROUTE)
+
+
+@pytest.mark.parametrize("given", [None, "open", [(">", "")]])
+def test_op_takes_only_a_mapping(given: Any) -> None:
+    with pytest.raises(InvalidRequest, match="want a mapping"):
+        op(given)
+
+
+def test_date_sorts_before_the_times_of_its_day(blocking: Client) -> None:
+    def between(start: date, end: date) -> list[str]:
+        return [entry.key for entry in blocking.query("", {"due": op({">=": start, "<": end})}, scan=True)]
+
+    blocking.put_many({f"may-{day}": {"due": date(2026, 5, day)} for day in (1, 2, 3)})
+    assert between(date(2026, 5, 1), date(2026, 5, 2)) == ["may-1"]
+    midnight = datetime(2026, 5, 1, tzinfo=timezone.utc)
+    assert between(midnight, midnight + timedelta(days=1)) == ["may-2"]
 
 
 @pytest.mark.parametrize(

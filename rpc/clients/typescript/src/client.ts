@@ -181,7 +181,7 @@ export class Client implements Disposable {
    * if no index fits. A key can be missing or appear twice while a write to its indexed fields is running or in doubt.
    *
    * @example
-   * db.query({ prefix: "order/", where: { status: "open", cents: { ">=": 5000 } }, orderBy: "placed", limit: 20 });
+   * db.query({ prefix: "order/", where: { status: "open", cents: op({ ">=": 5000 }) }, orderBy: "placed", limit: 20 });
    */
   async *query(options: QueryOptions): AsyncGenerator<Entry, void> {
     yield* query(this.#transport, checked("query", options, arguments[1]));

@@ -25,4 +25,4 @@ export type { Transaction, TransactOptions } from "./transact.js";
 export type { Codec, Entry, Item, Value } from "./value.js";
 export type { Change, WatchOptions, WatchUpdate } from "./watch.js";
 export type { TenantUpdate, WatchTenantsOptions } from "./watch-tenants.js";
-export type { Conditions, Operand, Where } from "./where.js";
+export { type Conditions, op, type Operand, type Operators, type Where } from "./where.js";

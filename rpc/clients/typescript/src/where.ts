@@ -12,15 +12,36 @@ export type Conditions = { readonly [operator in "=" | "!=" | "<" | "<=" | ">" |
   readonly in?: readonly Operand[];
 };
 
-/** Maps fields such as `status`, `address.city` or `tags[]` to a value or to conditions. `undefined` is an error. */
-export type Where = Readonly<Record<string, Operand | Conditions>>;
+/** The result of `op`. It is a class, so that no parsed JSON can pass for it. */
+export class Operators {
+  // This field tells the compiler that no other object will do.
+  declare private readonly nominal: never;
+
+  constructor(readonly conditions: Conditions) {}
+}
+
+/** Maps fields such as `status`, `address.city` or `tags[]` to a value or to `op(...)`. `undefined` is an error. */
+export type Where = Readonly<Record<string, NonNullable<Operand> | Operators>>;
 
 const FIELDS: Rule = ['a plain object such as { status: "open" }', isPlain];
-const LIST: Rule = ['an array, as in { in: ["open", "paid"] }', Array.isArray];
-const OPERAND: Rule = [
-  'text, a finite number, a bigint, a boolean, a Date or null, as in { "tags[]": "go", status: { in: ["open"] } }',
-  (v) => v === null || ["boolean", "bigint"].includes(typeof v) || Number.isFinite(v) || TEXT[1](v) || isTime(v),
+const CONDITIONS: Rule = ['a plain object, as in op({ ">=": 5000 })', isPlain];
+const LIST: Rule = ['an array, as in op({ in: ["open", "paid"] })', Array.isArray];
+const OPERAND: Rule = ["text, a finite number, a bigint, a boolean, a Date or null", (v) => v === null || isScalar(v)];
+const BARE: Rule = [
+  'text, a finite number, a bigint, a boolean, a Date, or op, as in op({ in: ["open", "paid"] }) or op({ "=": null })',
+  isScalar,
 ];
+
+/**
+ * Returns the conditions on one field of a query. Never pass an object from a request, whose sender could then choose
+ * the operators.
+ *
+ * @example
+ * db.query({ prefix: "order/", where: { status: "open", cents: op({ ">=": 5000 }), assignee: op({ "=": null }) } });
+ */
+export function op(conditions: Conditions): Operators {
+  return new Operators({ ...expect("the argument of op", conditions, CONDITIONS) });
+}
 
 export function encodeWhere(where: Where): string {
   return encodeObject(expect("where", where, FIELDS), encodeField);
@@ -33,8 +54,9 @@ function encodeField(field: string, condition: unknown): string {
     return typeof value === "bigint" ? String(value) : JSON.stringify(value);
   }
 
-  if (!isPlain(condition)) return encodeOperand(condition);
-  return encodeObject(condition, (operator, value) => {
+  // A request's JSON can have an object or null in the place of text. Either would match other people's keys.
+  if (!(condition instanceof Operators)) return encodeOperand(expect(what, condition, BARE));
+  return encodeObject(condition.conditions, (operator, value) => {
     if (operator !== "in") return encodeOperand(value);
     // Unlike map, Array.from visits the holes of an array.
     return `[${Array.from(expect(what, value as unknown[], LIST), encodeOperand).join()}]`;
@@ -54,6 +76,11 @@ function isPlain(value: any): value is object {
   const parent = Object.getPrototypeOf(value);
   const inherits = parent && (Object.getPrototypeOf(parent) || Object.keys(parent).length > 0);
   return !inherits && Reflect.ownKeys(value).length === Object.keys(value).length;
+}
+
+function isScalar(value: unknown): boolean {
+  if (TEXT[1](value)) return true;
+  return ["boolean", "bigint"].includes(typeof value) || Number.isFinite(value) || isTime(value);
 }
 
 /** Reports whether a value is a Date that RFC 3339 can express. Any other would compare as ordinary text. */

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Entry, Where } from "../src/index.js";
+import { type Entry, op, type Where } from "../src/index.js";
 import { clocks, cluster, collect, proxied, type Seen } from "./support.js";
 
 const db = cluster.connect({ timeout: 120_000 });
@@ -51,7 +51,11 @@ test("a page and a count fail at their deadline", async (t) => {
 
 test("bigints and dates compare exactly, also in concurrent queries", async () => {
   await db.putMany({ a: { n: 2n ** 53n, at: "2026-05-01T02:00:00+02:00" }, b: { n: 2n ** 53n + 1n } });
-  const conditions: Where[] = [{ n: 2n ** 53n + 1n }, { at: { in: [new Date("2026-05-01")] } }, { at: null }];
+  const conditions: Where[] = [
+    { n: 2n ** 53n + 1n },
+    { at: op({ in: [new Date("2026-05-01")] }) },
+    { at: op({ "=": null }) },
+  ];
   const pages = await Promise.all(conditions.map((where) => db.queryPage({ prefix: "", where, scan: true })));
   const keys = pages.map(({ entries }) => entries.map(({ key }) => key));
   assert.deepEqual(keys, [["b"], ["a"], ["b"]]);
@@ -64,11 +68,23 @@ test("a query that could be misread is not sent", async () => {
   const hidden = [new Map([["a", 1]]), /a/, { [Symbol()]: 1 }, Object.create({ a: 1 }), () => 1];
   for (const bad of [undefined, NaN, Infinity, new Date(NaN), new Date(8e15), [1], "\ud800", ...hidden]) {
     await refused({ where: bad }, /where/);
-    for (const owner of [bad, { "<": bad }, { in: [bad] }]) await refused({ where: { owner } }, /owner/);
+    assert.throws(() => op(bad), { reason: "INVALID_REQUEST", message: /argument of op/ });
+    for (const owner of [bad, op({ "<": bad }), op({ in: [bad] })]) await refused({ where: { owner } }, /owner/);
   }
-  await refused({ where: { owner: { in: Array(1) } } }, /owner/);
+  await refused({ where: { owner: op({ in: Array(1) }) } }, /owner/);
   await refused({ prefix: undefined }, /prefix/);
   for (const limit of [0, -1, NaN]) await refused({ limit }, /limit/);
+  assert.equal(seen.length, 0);
+});
+
+test("JSON from a request cannot be an operator", async () => {
+  const { client, seen } = proxied();
+  const refusal = { reason: "INVALID_REQUEST", message: /"token".* op\(/ };
+  for (const sent of ['{ ">": "" }', "null", '["secret"]', JSON.stringify(op({ ">": "" }))]) {
+    await assert.rejects(client.count({ prefix: "user/", where: { token: JSON.parse(sent) }, scan: true }), refusal);
+  }
+  // @ts-expect-error: The compiler refuses bare operators too.
+  await assert.rejects(client.count({ prefix: "user/", where: { token: { ">": "" } }, scan: true }), refusal);
   assert.equal(seen.length, 0);
 });
 

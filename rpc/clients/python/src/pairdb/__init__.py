@@ -66,6 +66,7 @@ from ._tenants import Limit, Limits, PartitionRule, Tenant, TenantLimits
 from ._transact import AsyncTransaction
 from ._watch import Change, Mirror, WatchUpdate
 from ._watch_tenants import TenantUpdate
+from ._where import Operators, op
 
 __all__ = [
     "AsyncClient",
@@ -113,6 +114,7 @@ __all__ = [
     "ManyError",
     "Mirror",
     "NotANumber",
+    "Operators",
     "OutOfBounds",
     "Outcome",
     "OutcomeUnknown",
@@ -139,5 +141,6 @@ __all__ = [
     "WriteResult",
     "key_prefix",
     "make_key",
+    "op",
     "split_key",
 ]

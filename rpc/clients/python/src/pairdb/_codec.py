@@ -8,6 +8,7 @@ from datetime import date, datetime, timezone
 from decimal import Decimal
 from itertools import cycle
 from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
+from uuid import UUID
 
 from ._errors import InvalidRequest
 
@@ -45,6 +46,8 @@ def _convert(value: Any) -> object:
             return value.astimezone(timezone.utc).isoformat()  # RFC 3339 has no offsets with seconds.
         case date():
             return value.isoformat()
+        case UUID():
+            return str(value)
     if not is_dataclass(type(value)):
         raise TypeError(f"JSON has no {type(value).__name__}")
     fields = asdict(value)
@@ -95,6 +98,7 @@ class Codec:
     """Stores strings as UTF-8, and other values, also dataclasses, as JSON. Subclass it for other formats.
 
     A Decimal is a number with all its digits. A date, and a datetime with a zone, are text by RFC 3339, in UTC.
+    A UUID is text in lower case, with hyphens.
     """
 
     def encode(self, value: Any) -> bytes:
@@ -118,6 +122,8 @@ def _build(kind: Any, value: Any) -> object:
         return _parse_time(value)
     if kind is date:
         return date.fromisoformat(value)
+    if kind is UUID:
+        return UUID(value)
     if isinstance(kind, type) and is_dataclass(kind):
         hints = get_type_hints(kind)
         return kind(**{name: _build(hints.get(name), item) for name, item in value.items()})

@@ -24,11 +24,11 @@ def query(
 ) -> AsyncGenerator[Entry, None]:
     """Iterate over the entries with a prefix whose JSON values meet all conditions. Each entry has its version.
 
-        db.query("order/", {"status": "open", "cents": {">=": 5000}}, order_by="placed", reverse=True, limit=20)
+        db.query("order/", {"status": "open", "cents": op({">=": 5000})}, order_by="placed", reverse=True, limit=20)
 
-    The operators are "=", "!=", "<", "<=", ">", ">=", "starts_with" and "in". A datetime needs a zone. Without
-    `order_by`, the order is not defined. Raises IndexNotFound if no index fits. `scan` needs no index, but reads all
-    values with the prefix, and allows no `order_by`.
+    Operators and None need `op`. A datetime needs a zone. Without `order_by`, the order is not defined. Raises
+    IndexNotFound if no index fits. `scan` needs no index, but reads all values with the prefix, and allows no
+    `order_by`.
 
     Pages are fetched as needed, each within `timeout`. A key can be missing or appear twice while a write to its
     indexed fields is running or in doubt.
