@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import type { RunnableConfig } from "@langchain/core/runnables";
 import * as lg from "@langchain/langgraph-checkpoint";
-import { type Client, type Item, keyPrefix } from "pairdb";
+import { type Client, type Entry, keyPrefix } from "pairdb";
 
 type Place = { thread_id: string; checkpoint_ns: string; checkpoint_id: string };
 type Stored = { place: Place; parent?: string; checkpoint: lg.Checkpoint; metadata: lg.CheckpointMetadata };
@@ -114,7 +114,7 @@ export class PairDBSaver extends lg.BaseCheckpointSaver {
     return { put: key, value };
   }
 
-  #load<T>(item: Item): Promise<T> {
+  #load<T>(item: Entry): Promise<T> {
     return this.serde.loadsTyped("json", item.bytes);
   }
 }

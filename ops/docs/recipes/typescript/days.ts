@@ -1,5 +1,5 @@
 // A range of days, and the next key: a time in a key sorts by value, so other keys can bound a listing.
-import { type Client, type Item, makeKey, type Transaction } from "pairdb";
+import { type Client, type Entry, makeKey, type Transaction } from "pairdb";
 
 const DAY = 86_400_000;
 
@@ -9,7 +9,7 @@ export async function record(db: Client, at: Date, id: string, text: string): Pr
 }
 
 /** Lists the events from the first day to the last, both included. The days are those of UTC, such as "2026-03-01". */
-export function eventsOf(db: Client, first: string, last: string): AsyncIterable<Item> {
+export function eventsOf(db: Client, first: string, last: string): AsyncIterable<Entry> {
   const start = new Date(first);
   const end = new Date(Date.parse(last) + DAY);
   return db.range({ start: makeKey("event", start), end: makeKey("event", end) });

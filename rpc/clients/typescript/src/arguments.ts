@@ -36,7 +36,10 @@ export const INT64: Rule = ["a safe integer or a bigint of 64 bits", isInt64];
 const int64 = optional(INT64);
 const pem = either(name, ["bytes", (v) => tagOf(v) === "Uint8Array"]);
 const codec = optional(["encode and decode", (v) => FUNCTION[1](v?.encode) && FUNCTION[1](v.decode)]);
-const version: Rule = ["the version of an entry", (v) => TEXT[1](v) && /^[^"]+$/.test(v)];
+const version: Rule = [
+  "the version of an entry (from a range, only with metadata)",
+  (v) => TEXT[1](v) && /^[^"]+$/.test(v),
+];
 const value: Rule = ["a value", (v) => v !== undefined];
 // HTTP drops outer spaces, which would make two keys the same.
 const idempotencyKey = optional(["printable text without outer spaces", (v) => name[1](v) && fitsHeader(v)]);

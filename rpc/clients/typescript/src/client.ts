@@ -15,7 +15,7 @@ import { createTenant, deleteTenant, getTenant, getTenantLimits, listTenants, se
 import type { CreateTenantOptions, Limits, Tenant, TenantLimits } from "./tenants.js";
 import { type Transaction, type TransactOptions, Transactor } from "./transact.js";
 import { Transport } from "./transport.js";
-import type { Entry, Item, Value } from "./value.js";
+import type { Entry, Value } from "./value.js";
 import { watch, type WatchOptions, type WatchUpdate } from "./watch.js";
 import { type TenantUpdate, watchTenants, type WatchTenantsOptions } from "./watch-tenants.js";
 
@@ -83,7 +83,7 @@ export class Client implements Disposable {
    */
   async update<T extends Value>(
     key: string,
-    fn: (current: Item | undefined) => T | Promise<T>,
+    fn: (current: Entry | undefined) => T | Promise<T>,
     options: TransactOptions = {},
   ): Promise<T> {
     expect("fn", fn, FUNCTION);
@@ -147,16 +147,15 @@ export class Client implements Disposable {
     return this.#transactor.transact(expect("fn", fn, FUNCTION), checked("transact", options));
   }
 
-  /** Yields keys with their values in order, and fetches pages as needed. Only `atomic` is a snapshot. */
-  range(options?: RangeOptions & { metadata?: false }): AsyncGenerator<Item, void>;
-  /** With `metadata`, each key also has its version and expiry. */
-  range(options: RangeOptions & { metadata: true }): AsyncGenerator<Entry, void>;
-  async *range(options: RangeOptions & { metadata?: boolean } = {}): AsyncGenerator<Item, void> {
+  /**
+   * Yields keys with their values in order, and fetches pages as needed. Only `atomic` is a snapshot.
+   * With `metadata`, each entry also has its version and expiry.
+   */
+  async *range(options: RangeOptions & { metadata?: boolean | undefined } = {}): AsyncGenerator<Entry, void> {
     const { metadata, ...range } = checked("range", options, arguments[1]);
     if (range.atomic) return yield* await this.#transactor.list(range, true);
     const { values } = this.#transport;
-    for await (const row of list(this.#transport, range, { values: true, metadata }))
-      yield metadata ? values.entry(row.key, row) : values.item(row.key, row);
+    for await (const row of list(this.#transport, range, { values: true, metadata })) yield values.entry(row.key, row);
   }
 
   /** Is like `range`, without the values. */

@@ -3,7 +3,7 @@ import { hasReason, invalid } from "./errors.js";
 import { readJson, type Reply, requireNoContent, versioned } from "./http.js";
 import type { CallOptions, Expiry, KeyOptions, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
-import { dateOf, type Entry, type EntryBody, type Item, type Value } from "./value.js";
+import { dateOf, type Entry, type EntryBody, type Value } from "./value.js";
 
 /** A condition that does not hold fails the call with `CONDITION_NOT_MET`. */
 export interface DeleteOptions extends KeyOptions, WriteOptions {
@@ -65,7 +65,7 @@ export interface Page {
   keys: string[];
   prefixes?: string[];
   values?: string[];
-  types?: Item["type"][];
+  types?: Entry["type"][];
   metadata?: Pick<Row, "version" | "size" | "expires_at_ms" | "updated_at">[];
   next_page_token?: string;
 }

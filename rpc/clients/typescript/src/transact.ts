@@ -15,7 +15,7 @@ import type { CallOptions, Expiry, Idempotence } from "./options.js";
 import { backoff, type Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
 import { slackOf, type Transport } from "./transport.js";
-import type { Entry, Item, Value, Values } from "./value.js";
+import type { Entry, Value, Values } from "./value.js";
 
 export type TransactOptions = CallOptions & Idempotence;
 
@@ -28,13 +28,13 @@ const MAX_OVERTAKEN = 3;
 /** One run of the function of `Client.transact`. */
 export interface Transaction {
   /** Reads a key, including this run's own changes. An error ends the transaction even if the function catches it. */
-  get(key: string): Promise<Item | undefined>;
+  get(key: string): Promise<Entry | undefined>;
   /**
    * Reads a range as `get` reads a key. The transaction commits only if no key has entered, left or changed in the
    * listed part of the range. Values beyond the 4 MiB of one response are fetched separately. If they have changed by
    * then in three runs, `transact` fails with `INVALID_REQUEST`.
    */
-  range(range: KeyRange): Promise<Item[]>;
+  range(range: KeyRange): Promise<Entry[]>;
   /** Commits only while the lease has this fencing token. Otherwise this call and `transact` fail with `LEASE_LOST`. */
   requireLease(name: string, fencingToken: bigint): Promise<void>;
   /** Writes a value at the commit. Without `expiry`, a key that this run has used before keeps its expiry. */
@@ -56,7 +56,7 @@ class Run implements Transaction {
   /** Whether a value that the response to a range had no room for has changed before it was fetched. */
   overtaken = false;
   readonly #reads = new Map<string, Promise<Entry | undefined>>();
-  readonly #changes = new Map<string, Item | undefined>();
+  readonly #changes = new Map<string, Entry | undefined>();
   /** The changed keys whose values only the commit computes. */
   readonly #incremented = new Set<string>();
   readonly #scans = new Map<string, Promise<RangeEntry[]>>();
@@ -74,14 +74,14 @@ class Run implements Transaction {
     private readonly ask: (program: Program) => Promise<Committed>,
   ) {}
 
-  get(key: string, ...surplus: unknown[]): Promise<Item | undefined> {
+  get(key: string, ...surplus: unknown[]): Promise<Entry | undefined> {
     this.#check(surplus);
     if (this.#incremented.has(key)) return this.#track(Promise.reject(unknownSum(key)));
     if (this.#changes.has(key)) return Promise.resolve(this.#changes.get(key));
     return this.#read(key);
   }
 
-  range(range: KeyRange, ...surplus: unknown[]): Promise<Item[]> {
+  range(range: KeyRange, ...surplus: unknown[]): Promise<Entry[]> {
     this.#check(surplus);
     return this.#track(this.#merge(checked("key range", range)));
   }
@@ -103,7 +103,7 @@ class Run implements Transaction {
     return read;
   }
 
-  async #merge(range: KeyRange): Promise<Item[]> {
+  async #merge(range: KeyRange): Promise<Entry[]> {
     const { prefix = "", start = "", end, reverse, limit } = range;
     if (limit === 0) return [];
     this.#prefix ||= range.prefix;
@@ -117,8 +117,8 @@ class Run implements Transaction {
     if (!this.#scans.has(id)) this.#scans.set(id, this.#scan(wider));
     const stored = (await this.#scans.get(id)!).map(({ key }) => key).filter((key) => !own.has(key));
     const keys = [...stored, ...written].sort((a, b) => (reverse ? order(b, a) : order(a, b)));
-    const items = await Promise.all(keys.slice(0, limit).map((key) => own.get(key) ?? this.#read(key)));
-    return items.filter((item) => item !== undefined);
+    const entries = await Promise.all(keys.slice(0, limit).map((key) => own.get(key) ?? this.#read(key)));
+    return entries.filter((entry) => entry !== undefined);
   }
 
   async #scan(range: KeyRange): Promise<RangeEntry[]> {
@@ -140,7 +140,7 @@ class Run implements Transaction {
     const bytes = this.values.encode(expect("the key", key), value);
     const keepTtl = this.#reads.has(key) || this.#changes.has(key);
     this.steps.push({ put: key, value: bytes, ...(expiry === undefined ? { keepTtl } : checked("expiry", expiry)) });
-    this.#changes.set(key, this.values.item(key, { value: bytes }));
+    this.#changes.set(key, this.values.entry(key, { value: bytes }));
     this.#incremented.delete(key);
   }
 
@@ -254,7 +254,7 @@ export class Transactor {
   }
 
   /** Lists a range at one moment. */
-  async list(options: KeysOptions, values: boolean): Promise<Item[]> {
+  async list(options: KeysOptions, values: boolean): Promise<Entry[]> {
     const { prefix, start = "", end, after, reverse, limit, signal, timeout } = options;
     if (options.delimiter) throw invalid("an atomic listing has a delimiter, want none");
     if (limit === 0) return [];

@@ -8,23 +8,37 @@ export type Value = Uint8Array | string | number | bigint | boolean | object | n
 export interface Codec {
   /** Is called for each value that is written or compared, except for bytes. */
   encode(value: Value, key: string): Value;
-  /** Is called by `Item.decode`. */
-  decode(item: Item): unknown;
+  /** Is called by `Entry.decode`. */
+  decode(entry: Entry): unknown;
 }
 
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** A key with its value. */
-export class Item {
+export class Entry {
+  /** The type of a collection of the Redis protocol, whose value is its members as JSON. Otherwise `string`. */
+  readonly type: "string" | "hash" | "set" | "zset" | "list";
+  /**
+   * Identifies this state of the key, for `ifVersion`.
+   * It is empty in a range without `metadata`, and for a transaction's own change.
+   */
+  readonly version: string;
+  /** When the value expires. Undefined means never, unless `version` is empty. */
+  readonly expiresAt: Date | undefined;
+  /** When the key was last written. Undefined if `version` is empty. */
+  readonly updatedAt: Date | undefined;
   readonly #codec: Codec | undefined;
 
   constructor(
     readonly key: string,
     readonly bytes: Uint8Array,
-    /** The type of a collection of the Redis protocol, whose value is its members as JSON. Otherwise `string`. */
-    readonly type: "string" | "hash" | "set" | "zset" | "list" = "string",
+    { version = "", expires_at_ms, updated_at, type = "string" }: EntryBody,
     codec?: Codec,
   ) {
+    this.type = type;
+    this.version = version;
+    this.expiresAt = dateOf(expires_at_ms);
+    this.updatedAt = dateOf(updated_at);
     this.#codec = codec;
   }
 
@@ -51,26 +65,8 @@ export class Item {
   }
 }
 
-/** A key with its value, version and expiry. */
-export class Entry extends Item {
-  /** Identifies this state of the key, for `ifVersion`. */
-  readonly version: string;
-  readonly expiresAt: Date | undefined;
-  /** When the key was last written. Undefined if `version` is empty. */
-  readonly updatedAt: Date | undefined;
-
-  constructor(
-    key: string,
-    bytes: Uint8Array,
-    { version = "", expires_at_ms, updated_at, type }: EntryBody,
-    codec?: Codec,
-  ) {
-    super(key, bytes, type, codec);
-    this.version = version;
-    this.expiresAt = dateOf(expires_at_ms);
-    this.updatedAt = dateOf(updated_at);
-  }
-}
+/** @deprecated Use `Entry`. */
+export type Item = Entry;
 
 /** An entry as the coordinator sends it in JSON. */
 export interface EntryBody {
@@ -79,7 +75,7 @@ export interface EntryBody {
   version?: string;
   expires_at_ms?: number;
   updated_at?: number;
-  type?: Item["type"];
+  type?: Entry["type"];
 }
 
 /** Converts the values of one client. */
@@ -90,10 +86,6 @@ export class Values {
   encode(key: string, given: Value): Buffer {
     const value = this.codec && !viewOf(given) ? this.codec.encode(given, key) : given;
     return Buffer.from(viewOf(value) ?? (typeof value === "string" ? expect("the value", value) : stringify(value)));
-  }
-
-  item(key: string, { value, type }: EntryBody): Item {
-    return new Item(key, bytesOf(value), type, this.codec);
   }
 
   entry(key: string, body: EntryBody): Entry {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Step, Transaction } from "../src/index.js";
+import type { Entry, Item, Step, Transaction } from "../src/index.js";
 import { cluster, collect } from "./support.js";
 
 const db = cluster.client;
@@ -72,4 +72,26 @@ test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
 test("the limit of a range may exceed 32 bits", async () => {
   await db.put("a", "");
   assert.deepEqual(await collect(db.keys({ atomic: true, limit: Number.MAX_SAFE_INTEGER })), ["a"]);
+});
+
+test("all reads return one type of entry", async () => {
+  const { version } = await db.put("a", { n: 1 });
+  const formerName: Item[] = await collect(db.range());
+  const entries: (Entry | undefined)[] = [
+    await db.get("a"),
+    ...(await collect(db.query({ prefix: "", scan: true }))),
+    ...(await collect(db.range({ metadata: true }))),
+    ...(await db.transact((tx) => tx.range({}))),
+    await db.transact((tx) => tx.get("a")),
+    ...formerName,
+  ];
+  const versions = entries.map((entry) => entry?.version);
+  assert.deepEqual(versions, [...Array(5).fill(version), ""]);
+});
+
+test("an entry without a version cannot drop the condition of a write", async () => {
+  await db.put("a", "old");
+  const [listed] = await collect(db.range());
+  const refusal = { reason: "INVALID_REQUEST", message: /only with metadata/ };
+  await assert.rejects(db.put("a", "new", { ifVersion: listed!.version }), refusal);
 });

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Client, Consistency, Item, Step } from "../src/index.js";
+import type { Client, Consistency, Entry, Step } from "../src/index.js";
 import { cluster, collect, testdata } from "./support.js";
 
 type Row = { name: string; consistency?: Consistency; calls: Record<string, any>[] };
@@ -20,7 +20,7 @@ async function run(db: Client, row: Row): Promise<void> {
   for (const [i, { call, key, value, save, want = {}, error, outcome, ...fields }] of row.calls.entries()) {
     const options = Object.fromEntries(Object.entries(fields).map(option));
     const { test, idempotencyKey, puts = [], deletes = [], ...range } = options;
-    const show = (items: Item[]) => items.map((item) => `${item.key.slice(own.length)}=${item.text()}`);
+    const show = (items: Entry[]) => items.map((item) => `${item.key.slice(own.length)}=${item.text()}`);
     async function step(only: Step) {
       const found = (await db.commit({ then: [only] }, { idempotencyKey })).results[0]!;
       return { ...found, entries: show(found.entries!), last_key: found.lastKey!.slice(own.length) };

@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Item, Transaction } from "../src/index.js";
+import type { Entry, Transaction } from "../src/index.js";
 import { Scope } from "../src/scope.js";
 import { clocks, cluster } from "./support.js";
 
 const db = cluster.client;
-const plusOne = (old: Item | undefined) => (old?.bigint() ?? 0n) + 1n;
+const plusOne = (old: Entry | undefined) => (old?.bigint() ?? 0n) + 1n;
 
 test("a declared transaction runs one branch, or nothing", async () => {
   const program = {
