@@ -76,7 +76,7 @@ export interface StepResult {
   lastKey?: string;
 }
 
-/** A value is omitted if the response had no room for it, or with `values: false`. Using such a value throws. */
+/** A value is omitted if the response had no room for it, or with `values: false`. Using it throws a RangeError. */
 export type RangeEntry = Entry & { omitted: boolean };
 
 interface RangeBody {
@@ -153,7 +153,8 @@ function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepR
   const entries = (body.entries ?? []).map(({ key, value_omitted = false, ...rest }) => {
     const entry = Object.assign(values.entry(key, rest), { omitted: namesOnly || value_omitted });
     const get = () => {
-      throw invalid(`the response did not include the value of ${JSON.stringify(key)}: get the key`);
+      // The commit has succeeded. A PairDBError would tell a handler that it has failed, and may be sent again.
+      throw new RangeError(`the response did not include the value of ${JSON.stringify(key)}: get the key`);
     };
     return entry.omitted ? Object.defineProperty(entry, "bytes", { get, enumerable: false }) : entry;
   });

@@ -1,7 +1,7 @@
 // Keys from parts. Their format is in users' data, and must never change. ops/docs/key-format.md defines it.
 
 import { expect, INT64, tagOf, TEXT } from "./arguments.js";
-import { invalid } from "./errors.js";
+import { amend, invalid, PairDBError } from "./errors.js";
 
 /** The part of a key that becomes its hash tag. Under the partition rule `tag`, its keys share their replicas. */
 export class Tag {
@@ -39,9 +39,14 @@ export function keyPrefix(...parts: KeyPart[]): string {
 
 /** Returns the parts of a key, with integers as bigints. Throws `INVALID_REQUEST` unless `makeKey` can return it. */
 export function splitKey(key: string): Exclude<KeyPart, number>[] {
-  const parts = expect("the key", key).split("/").map(verified);
-  makeKey(...parts); // The length and the number of tags are limits of the whole key.
-  return parts;
+  try {
+    const parts = expect("the key", key).split("/").map(verified);
+    makeKey(...parts); // The length and the number of tags are limits of the whole key.
+    return parts;
+  } catch (error) {
+    // The key may come from the result of a commit that was applied, so the error claims no outcome.
+    throw error instanceof PairDBError ? amend(error, { outcome: undefined }) : error;
+  }
 }
 
 function join(parts: KeyPart[], suffix: string): string {

@@ -193,7 +193,9 @@ class Run implements Transaction {
 
   #check(surplus: unknown[]): void {
     if (surplus.length > 0) throw invalid("a method of a transaction got more arguments than it takes");
-    if (this.#ended) throw invalid("the transaction's function has already returned; is an await missing?");
+    if (!this.#ended) return;
+    // The transaction may have committed by now, so the error claims no outcome.
+    throw new PairDBError("INVALID_REQUEST", "the transaction's function has already returned; is an await missing?");
   }
 }
 

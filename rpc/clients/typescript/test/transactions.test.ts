@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Entry, Transaction } from "../src/index.js";
+import { type Entry, splitKey, type Transaction } from "../src/index.js";
 import { Scope } from "../src/scope.js";
 import { clocks, cluster } from "./support.js";
 
@@ -131,4 +131,25 @@ test("an invalid key from inconsistent reads is not reported", async () => {
     });
     await assert.rejects(wrong, { reason: "INVALID_REQUEST", outcome: "not_applied" });
   }
+});
+
+const claimsNoOutcome = (message: RegExp) => (error: Error) => message.test(error.message) && !("outcome" in error);
+
+test("a value that an applied commit has omitted claims no outcome", async () => {
+  await db.put("thread/1", new Uint8Array(100_000));
+  const { results } = await db.commit({ then: [{ put: "thread/2", value: "" }, { getRange: { prefix: "thread/" } }] });
+  assert.throws(() => results[1]!.entries![0]!.json(), claimsNoOutcome(/did not include/));
+});
+
+test("a foreign key in the result of an applied commit claims no outcome", async () => {
+  const { results } = await db.commit({ then: [{ put: "a//b", value: "" }, { getRange: {} }] });
+  assert.throws(() => splitKey(results[1]!.entries![0]!.key), claimsNoOutcome(/part 2/));
+});
+
+test("the use of a transaction after its commit claims no outcome", async () => {
+  const ended = await db.transact((tx) => {
+    tx.put("a", "");
+    return tx;
+  });
+  assert.throws(() => ended.get("a"), claimsNoOutcome(/already returned/));
 });
