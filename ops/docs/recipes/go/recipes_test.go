@@ -337,6 +337,28 @@ func TestAnEmailHasOneUser(t *testing.T) {
 	equal(t, stored(t, db, ""), nil)
 }
 
+func TestReadTogetherHasValuesBeyondOneResponse(t *testing.T) {
+	_, db, ctx := start(t)
+	large := make([]byte, 2<<20)
+	must(t, db.PutMany(ctx, map[string][]byte{"a/1": large, "a/2": large, "b/1": large}))
+	ranges, err := ReadTogether(ctx, db, "a/", "b/")
+	must(t, err)
+	equal(t, len(ranges[0][0].Value)+len(ranges[0][1].Value)+len(ranges[1][0].Value), 3*len(large))
+}
+
+func TestReadTogetherTakesNoValueOfALaterMoment(t *testing.T) {
+	_, db, ctx := start(t)
+	must(t, db.Put(ctx, "changed", []byte("old")))
+	old, err := db.Read(ctx, client.ReadRequest{Key: "changed"})
+	must(t, err)
+	must(t, db.Put(ctx, "changed", []byte("new")))
+	for _, key := range []string{"changed", "deleted"} {
+		unchanged, err := fetchOmitted(ctx, db, [][]client.Entry{{{Key: key, Version: old.Version, Omitted: true}}})
+		must(t, err)
+		equal(t, unchanged, false)
+	}
+}
+
 func TestReport(t *testing.T) {
 	cluster, db, ctx := start(t)
 	for i := range 8 {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"strconv"
 
 	"github.com/pairdb/coordinator/rpc/client"
@@ -33,19 +34,52 @@ func Report(ctx context.Context, db *client.Client) (map[string]int64, error) {
 }
 
 // ReadTogether returns the entries of several prefixes, as they were at one moment.
-// An entry whose value has not fitted into the response is marked Omitted.
 func ReadTogether(ctx context.Context, db *client.Client, prefixes ...string) ([][]client.Entry, error) {
 	var steps []client.Step
 	for _, prefix := range prefixes {
 		keys := client.Range{Prefix: prefix}
 		steps = append(steps, client.Step{Kind: client.StepReadRange, Range: keys, Values: true})
 	}
-	committed, err := db.Commit(ctx, client.TransactRequest{Then: steps})
-	var ranges [][]client.Entry
-	for _, result := range committed.Results {
-		ranges = append(ranges, result.Entries)
+
+	for range 3 {
+		committed, err := db.Commit(ctx, client.TransactRequest{Then: steps})
+		if err != nil {
+			return nil, err
+		}
+		var ranges [][]client.Entry
+		for _, result := range committed.Results {
+			ranges = append(ranges, result.Entries)
+		}
+		unchanged, err := fetchOmitted(ctx, db, ranges)
+		if err != nil {
+			return nil, err
+		}
+		if unchanged {
+			return ranges, nil
+		}
 	}
-	return ranges, err
+	return nil, fmt.Errorf("%w: values beyond 4 MiB keep changing, want narrower prefixes", client.ErrInvalidRequest)
+}
+
+// fetchOmitted fills in the values beyond the 4 MiB of a response, and reports whether all have their listed versions.
+func fetchOmitted(ctx context.Context, db *client.Client, ranges [][]client.Entry) (unchanged bool, _ error) {
+	for _, entries := range ranges {
+		for i, entry := range entries {
+			if !entry.Omitted {
+				continue
+			}
+			found, err := db.Read(ctx, client.ReadRequest{Key: entry.Key, Level: client.Quorum})
+			if errors.Is(err, client.ErrKeyNotFound) {
+				return false, nil
+			}
+			if err != nil || found.Version != entry.Version {
+				return false, err
+			}
+			entries[i].Value = found.Value
+			entries[i].Omitted = false
+		}
+	}
+	return true, nil
 }
 
 // SaveOrder creates or replaces an order, and updates the running totals. After an error, the call can be repeated.

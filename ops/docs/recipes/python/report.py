@@ -3,7 +3,18 @@
 from collections import Counter
 from typing import TypedDict, cast
 
-from pairdb import Client, Entry, GetRange, Range, RangeResult, Transaction, key_prefix, make_key, split_key
+from pairdb import (
+    Client,
+    Entry,
+    GetRange,
+    InvalidRequest,
+    Range,
+    RangeResult,
+    Transaction,
+    key_prefix,
+    make_key,
+    split_key,
+)
 
 
 class Order(TypedDict):
@@ -22,8 +33,23 @@ def report(db: Client) -> Counter[str]:
 
 def read_together(db: Client, *prefixes: str) -> list[list[Entry]]:
     """Return the entries of several prefixes, as they were at one moment."""
-    result = db.commit(then=[GetRange(Range(prefix)) for prefix in prefixes])
-    return [found.entries for found in cast(list[RangeResult], result.results)]
+    for _ in range(3):
+        result = db.commit(then=[GetRange(Range(prefix)) for prefix in prefixes])
+        ranges = [found.entries for found in cast(list[RangeResult], result.results)]
+
+        # The response omits values beyond 4 MiB. One that is fetched later is of that moment if its version is.
+        omitted = {entry.key: entry.version for entries in ranges for entry in entries if not has_value(entry)}
+        fetched = db.get_many(omitted)
+        if {key: entry.version for key, entry in fetched.items()} == omitted:
+            return [[fetched.get(entry.key, entry) for entry in entries] for entries in ranges]
+    raise InvalidRequest("the values beyond 4 MiB keep changing, want narrower prefixes")
+
+
+def has_value(entry: Entry) -> bool:
+    try:
+        return entry.value is not None
+    except LookupError:
+        return False
 
 
 def save_order(db: Client, order_id: str, order: Order) -> None:

@@ -1,7 +1,7 @@
 """Runs each recipe against a real cluster, with a fault."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import date, datetime, timedelta, timezone, tzinfo
@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 from threading import Event
 
 import pytest
-from pairdb import Client, Delete, Get, InvalidRequest, LeaseLost, Transaction
+from pairdb import Client, Delete, Entry, Get, InvalidRequest, LeaseLost, Transaction
 from pairdb.testing import Cluster
 
 from booking import book
@@ -250,6 +250,26 @@ def test_an_email_has_one_user(pairdb_cluster: Cluster, db: Client) -> None:
     assert find_user(db, b"secret", "ada@example.com") is None
     db.transact(lambda tx: delete_email(tx, b"secret", ada))
     assert stored(db, "") == {}
+
+
+LARGE = bytes(2 << 20)
+
+
+def test_read_together_has_values_beyond_one_response(db: Client) -> None:
+    db.put_many({"a/1": LARGE, "a/2": LARGE, "b/1": LARGE})
+    sizes = [[len(entry.value) for entry in entries] for entries in read_together(db, "a/", "b/")]
+    assert sizes == [[len(LARGE), len(LARGE)], [len(LARGE)]]
+
+
+def test_read_together_takes_no_value_of_a_later_moment(db: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    def change_and_fetch(keys: Iterable[str]) -> Mapping[str, Entry]:
+        db.put("b/1", LARGE)
+        return Client.get_many(db, keys)
+
+    db.put_many({"a/1": LARGE, "a/2": LARGE, "b/1": LARGE})
+    monkeypatch.setattr(db, "get_many", change_and_fetch)
+    with pytest.raises(InvalidRequest, match="keep changing"):
+        read_together(db, "a/", "b/")
 
 
 def test_report(pairdb_cluster: Cluster, db: Client) -> None:

@@ -283,6 +283,24 @@ test("a worker shares the shards with another, and takes them back when that die
   await untilHeld(true);
 });
 
+const LARGE = new Uint8Array(2 << 20);
+
+test("readTogether has values beyond one response", async () => {
+  await db.putMany({ "a/1": LARGE, "a/2": LARGE, "b/1": LARGE });
+  const sizes = (await readTogether(db, "a/", "b/")).map((entries) => entries.map(({ bytes }) => bytes.length));
+  assert.deepEqual(sizes, [[LARGE.length, LARGE.length], [LARGE.length]]);
+});
+
+test("readTogether takes no value of a later moment", async (t) => {
+  await db.putMany({ "a/1": LARGE, "a/2": LARGE, "b/1": LARGE });
+  const getMany = db.getMany.bind(db);
+  t.mock.method(db, "getMany", async (keys: string[]) => {
+    await db.put("b/1", LARGE);
+    return getMany(keys);
+  });
+  await assert.rejects(readTogether(db, "a/", "b/"), { reason: "INVALID_REQUEST", message: /keep changing/ });
+});
+
 test("report", async () => {
   await Promise.all([..."01234567"].map((id) => saveOrder(db, id, { status: "open", cents: 10 })));
   await cluster.loseResponses(1);

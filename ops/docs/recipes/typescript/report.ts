@@ -1,5 +1,5 @@
 // A report: an atomic listing reads a range at one moment, and running totals take over when the range is too large.
-import { type Client, type Entry, keyPrefix, makeKey, splitKey } from "pairdb";
+import { type Client, type Entry, keyPrefix, makeKey, PairDBError, splitKey } from "pairdb";
 
 export type Order = { status: string; cents: number };
 
@@ -15,8 +15,19 @@ export async function report(db: Client): Promise<Map<string, number>> {
 
 /** Returns the entries of several prefixes, as they were at one moment. */
 export async function readTogether(db: Client, ...prefixes: string[]): Promise<Entry[][]> {
-  const { results } = await db.commit({ then: prefixes.map((prefix) => ({ getRange: { prefix } })) });
-  return results.map((result) => result.entries!);
+  for (let run = 0; run < 3; run++) {
+    const { results } = await db.commit({ then: prefixes.map((prefix) => ({ getRange: { prefix } })) });
+    const ranges = results.map((result) => result.entries!);
+
+    // The response omits values beyond 4 MiB. One that is fetched later is of that moment if its version is.
+    const omitted = ranges.flat().filter((entry) => entry.omitted);
+    const keys = omitted.map((entry) => entry.key);
+    const fetched = await db.getMany(keys, { consistency: "quorum" });
+    if (omitted.every(({ key, version }) => fetched.get(key)?.version === version)) {
+      return ranges.map((entries) => entries.map((entry) => fetched.get(entry.key) ?? entry));
+    }
+  }
+  throw new PairDBError("INVALID_REQUEST", "the values beyond 4 MiB keep changing, want narrower prefixes");
 }
 
 /** Creates or replaces an order, and updates the running totals. After an error, the call can be repeated. */
