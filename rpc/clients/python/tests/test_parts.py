@@ -39,6 +39,12 @@ def test_keys_match_the_shared_vectors() -> None:
             split_key(key)
 
 
+def test_foreign_key_claims_no_outcome() -> None:
+    with pytest.raises(InvalidRequest) as raised:
+        split_key("a//b")
+    assert raised.value.outcome is None
+
+
 def test_keys_take_only_parts_that_they_can_keep() -> None:
     times = [EPOCH.date(), EPOCH.replace(tzinfo=None), EPOCH.replace(microsecond=1)]
     wrong: list[Any] = [None, True, 1.0, b"a", "\ud800", Tag("\ud800"), 2**63, -(2**63) - 1, *times]

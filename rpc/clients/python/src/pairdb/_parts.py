@@ -5,7 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
 
-from ._errors import InvalidRequest
+from ._errors import InvalidRequest, PairDBError
 
 _MAX_KEY_BYTES = 1024
 _EMPTY_TEXT = "~"
@@ -43,10 +43,14 @@ def key_prefix(*parts: KeyPart) -> str:
 
 def split_key(key: str) -> tuple[KeyPart, ...]:
     """Return the parts of a key, with times in UTC. Raises InvalidRequest for a key that `make_key` never returns."""
-    if not isinstance(key, str):
-        raise InvalidRequest(f"the key is {key!r:.80}, want a string")
-    parts = tuple(_verified(segment, place) for place, segment in enumerate(key.split("/"), 1))
-    make_key(*parts)  # The length and the number of tags are limits of the whole key.
+    try:
+        if not isinstance(key, str):
+            raise InvalidRequest(f"the key is {key!r:.80}, want a string")
+        parts = tuple(_verified(segment, place) for place, segment in enumerate(key.split("/"), 1))
+        make_key(*parts)  # The length and the number of tags are limits of the whole key.
+    except PairDBError as error:
+        error.outcome = None  # The key may come from the result of a commit that was applied.
+        raise
     return parts
 
 
