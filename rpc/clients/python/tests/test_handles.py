@@ -77,21 +77,25 @@ def test_each_tenant_gathers_without_the_route(relay: Relay, cluster: Cluster) -
     assert set(relay.take(PATH)) == {f"/v1/tenants/{tenant}/batch/calls".encode() for tenant in tenants}
 
 
-def test_stuck_tenant_leaves_room(connect: Connect, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stuck_tenant_leaves_room(relay: Relay, tenant: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pairdb._pool._MAX_REQUESTS", 1)
     monkeypatch.setattr("pairdb._pool._MAX_GATHERED_CALLS", 1)
     # In a request that it shares with the put, a call of the stuck tenant would pass the relay.
     monkeypatch.setattr("pairdb._gather._MAX_CALLS", 1)
     relay.requests = lambda data: b"" if b"/stuck/" in data else data
-    db = connect(relay.address)
-    with ThreadPoolExecutor(5) as threads:
-        stuck = [threads.submit(db.for_tenant("stuck").stat, "k") for _ in range(5)]
-        eventually(lambda: relay.sent)
-        db.put("k", "v")
-        assert not any(call.done() for call in stuck)
-        assert len(relay.take(b"/stuck/")) == 1
-        relay.requests = lambda data: data
-        relay.cut()
+
+    async def main() -> None:
+        async with AsyncClient(relay.address, tenant=tenant) as db:
+            stuck = [asyncio.create_task(db.for_tenant("stuck").stat("k")) for _ in range(5)]
+            await asyncio.to_thread(eventually, lambda: relay.sent)
+            await db.put("k", "v")
+            assert not any(call.done() for call in stuck)
+            assert len(relay.take(b"/stuck/")) == 1
+            for call in stuck:
+                call.cancel()
+            await asyncio.wait(stuck)
+
+    asyncio.run(main())
 
 
 def test_token_that_one_tenant_has_lost_serves_the_others(connect: Connect, serve: Serve) -> None:
@@ -116,14 +120,20 @@ def test_closing(db: Client, tenant: str) -> None:
     assert isinstance(failure(second.get, "k"), pairdb.ClientClosed)
 
 
-def test_client_forgets_idle_tenants(blocking: Client, tenant: str) -> None:
-    handle = blocking.for_tenant(tenant)
-    handle.put("k", "v")
-    session = weakref.ref(handle._session)
-    del handle
-    gc.collect()
-    assert session() is None
-    assert not blocking._session.local.requests._shares
+def test_client_forgets_idle_tenants(cluster: Cluster, tenant: str) -> None:
+    async def main() -> None:
+        async with cluster.async_client() as db:
+            handle = db.for_tenant(tenant)
+            await handle.put("k", "v")
+            session = weakref.ref(handle._session)
+            del handle
+            gc.collect()
+            assert session() is None
+            for slots in db._session.local.requests, db._session.local.gathered_calls:
+                assert slots
+                assert not slots._shares
+
+    asyncio.run(main())
 
 
 def test_frozen_tenant_is_no_conflict(connect: Connect, serve: Serve) -> None:

@@ -7,11 +7,13 @@ from collections import OrderedDict
 from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import sha256
+from ipaddress import ip_address
 from os import PathLike
 from time import monotonic
 from urllib.parse import quote, urlsplit
 
 from ._errors import InvalidRequest
+from ._interruptions import raise_if_interruption
 
 File = str | PathLike[str]
 
@@ -23,6 +25,16 @@ _MEMORY_SECONDS = 10
 @lru_cache(256)
 def tenant_path(tenant: str) -> str:
     return "/v1/tenants/" + quote(tenant, safe="").replace(".", "%2E")
+
+
+@lru_cache(256)
+def is_ip(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError as error:
+        raise_if_interruption(error)
+        return False
+    return True
 
 
 class Address:
@@ -37,6 +49,7 @@ class Address:
             self.authority = url.netloc.lower().replace(url.hostname or "", self.host)
             self.port = url.port or (443 if self.secure else 80)
         except ValueError as error:
+            raise_if_interruption(error)
             raise InvalidRequest(f"the address {text!r} is invalid: {error}") from None
         if url.scheme not in schemes or not self.host or " " in text or url.query or url.fragment or url.username:
             raise InvalidRequest(f"the address is {text!r}, want HOST:PORT or a URL with {' or '.join(schemes)}")
@@ -138,5 +151,6 @@ class TLS:
             if self._cert is not None:
                 context.load_cert_chain(self._cert, self._key)
         except OSError as error:
+            raise_if_interruption(error)
             raise InvalidRequest(f"cannot load ca ({self._ca!s:.80}), cert or key: {error}") from error
         return context

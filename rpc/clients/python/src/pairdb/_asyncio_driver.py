@@ -5,8 +5,9 @@ import inspect
 import math
 import os
 import threading
-from collections.abc import AsyncGenerator, Awaitable, Callable, Hashable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Hashable, Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
 from io import BytesIO
 from time import monotonic
 from weakref import WeakSet
@@ -15,19 +16,30 @@ import aiohttp
 from yarl import URL
 
 from ._addresses import TLS, Address
-from ._driver import IDLE_SECONDS, Job, Semaphore, T
+from ._driver import IDLE_SECONDS, Event, Job, Semaphore, T
 from ._errors import ClientClosed
 from ._http import POLL_SECONDS, Request, Response, Stream, connect_error, exchange_error
+from ._interruptions import raise_if_interruption
 
 _LARGE_BYTES = 1 << 20  # aiohttp warns of a larger body unless it is a file.
 _BROKEN = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
+
+
+class _Event(asyncio.Event):
+    async def wait_until(self, due: float) -> bool:
+        try:
+            return self.is_set() or await _within(due, self.wait())
+        except TimeoutError as error:
+            raise_if_interruption(error)
+            return False
 
 
 class _Semaphore(asyncio.Semaphore):
     async def take(self, due: float) -> bool:
         try:
             return await (_within(due, self.acquire(), lambda _: self.release()) if self.locked() else self.acquire())
-        except TimeoutError:
+        except TimeoutError as error:
+            raise_if_interruption(error)
             return False
 
 
@@ -65,7 +77,8 @@ async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandler
 
 
 class AsyncioDriver:
-    semaphore: Callable[[int], Semaphore] = _Semaphore
+    event: Callable[[], Event] = _Event
+    semaphore: Callable[[int], Semaphore] | None = _Semaphore
     gathers = True
 
     def __init__(self, tls: TLS) -> None:
@@ -90,6 +103,7 @@ class AsyncioDriver:
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             raise connect_error(address, error.__cause__ or error) from error
         except _BROKEN as error:
+            raise_if_interruption(error)
             raise exchange_error(address, error) from error
 
     async def _exchange(self, address: Address, request: Request) -> Response:
@@ -118,6 +132,7 @@ class AsyncioDriver:
                     return response.content.read_nowait()
                 return await _within(due, response.content.readany())
             except (*_BROKEN, RuntimeError) as error:  # aiohttp raises the latter once its pool is closed.
+                raise_if_interruption(error)
                 raise exchange_error(address, error) from error
 
         if request.streams and response.content_type == request.streams:
@@ -147,8 +162,17 @@ class AsyncioDriver:
         threading.Thread(target=main, name="pairdb", daemon=True).start()
         return await asyncio.wrap_future(result)
 
-    def spawn(self, job: Job) -> Callable[[], object]:
-        return _start(job, self._spawned).cancel
+    def spawn(self, job: Job) -> None:
+        _start(job, self._spawned)
+
+    @contextmanager
+    def running(self, job: Job) -> Iterator[None]:
+        task = _start(job, self._spawned)
+        try:
+            yield
+        finally:
+            if not self.obsolete():  # A closed loop refuses the cancellation, and a parent's must not be touched.
+                task.cancel()
 
     async def shield(self, job: Job) -> None:
         await asyncio.shield(_start(job, self._shielded))

@@ -1,26 +1,28 @@
 """The Driver of Client. Its coroutines block, and never suspend."""
 
+import _thread
 import inspect
 import os
 import socket
 import threading
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine, Hashable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from time import monotonic
 from typing import Any, cast
 
-from ._addresses import TLS, Address
-from ._connection import Connection, is_failure, serialize
-from ._driver import Job, Semaphore, T
+from ._addresses import TLS, Address, is_ip
+from ._connection import Connection, Endpoint, is_failure, serialize
+from ._driver import Event, Job, Semaphore, T
 from ._errors import ClientClosed
-from ._http import Request, Response, Stream, exchange_error, sentry_span
+from ._http import POLL_SECONDS, Request, Response, Stream, connect_error, exchange_error, sentry_span
+from ._interruptions import raise_if_interruption
 
 _MAX_IDLE = 48
 
 # Unlike a thread-local value, a context variable belongs to one greenlet, however late gevent patches the process.
-_cancelled: ContextVar[threading.Event | None] = ContextVar("cancelled", default=None)
+_cancelled: ContextVar["_Event | None"] = ContextVar("cancelled", default=None)
 
 
 def run(coroutine: Coroutine[Any, None, T]) -> T:
@@ -37,19 +39,44 @@ class _Cancelled(BaseException):
     """Ends a background thread, as CancelledError ends a task."""
 
 
-class _Semaphore(threading.Semaphore):
-    async def take(self, due: float) -> bool:
-        return self.acquire(timeout=max(due - monotonic(), 0))
+class _Event:
+    """An Event whose waiters share no lock, so that an interrupted one holds up no other."""
+
+    def __init__(self) -> None:
+        self.is_set = False
+        self._waiters: dict[_thread.LockType, bool] = {}
+
+    def set(self) -> None:
+        self.is_set = True
+        for waiter in self._waiters.copy():
+            first = self._waiters.pop(waiter, False)  # Another thread may set the event too.
+            if first:
+                waiter.release()
+
+    def block_until(self, due: float) -> bool:
+        waiter = threading.Lock()
+        waiter.acquire()
+        try:
+            self._waiters[waiter] = True
+            while not self.is_set and (left := due - monotonic()) > 0:
+                waiter.acquire(timeout=min(left, POLL_SECONDS))  # An interrupted `set` may have woken nobody.
+        finally:
+            self._waiters.pop(waiter, None)
+        return self.is_set
+
+    async def wait_until(self, due: float) -> bool:
+        return self.block_until(due)
 
 
 class BlockingDriver:
-    semaphore: Callable[[int], Semaphore] = _Semaphore
+    event: Callable[[], Event] = _Event
+    semaphore: Callable[[int], Semaphore] | None = None
     gathers = False
 
     def __init__(self, tls: TLS) -> None:
         self._tls, self._pid = tls, os.getpid()
         self._idle: defaultdict[Address, list[Connection]] = defaultdict(list)
-        self._spawned: set[threading.Event] = set()
+        self._spawned: set[_Event] = set()
         self._closed = False
 
     @staticmethod
@@ -76,7 +103,7 @@ class BlockingDriver:
         if address not in self._idle:
             self._forget_retired()
         idle = self._idle[address]
-        connection = _reuse(idle) or Connection(address, request.connect_by, self._tls, self._check)
+        connection = _reuse(idle) or self._connect(address, request.connect_by)
 
         try:
             response = connection.exchange(message, request.due, request.gives_up)
@@ -98,6 +125,9 @@ class BlockingDriver:
                 _disconnect(idle)
         return response
 
+    def _connect(self, address: Address, due: float) -> Connection:
+        return Connection(address, _look_up(address, due), due, self._tls, self._check)
+
     def _forget_retired(self) -> None:
         for address, idle in self._idle.copy().items():
             if address.retired:
@@ -107,14 +137,14 @@ class BlockingDriver:
     def _check(self) -> None:
         """Raise an exception if the caller must stop waiting."""
         cancelled = _cancelled.get()
-        if cancelled and (cancelled.is_set() or self.obsolete()):  # Greenlets survive a fork.
+        if cancelled and (cancelled.is_set or self.obsolete()):  # Greenlets survive a fork.
             raise _Cancelled
         if self._closed or self.obsolete():
             raise ClientClosed("the client is closed" if self._closed else "the call began before a fork")
 
     async def sleep(self, seconds: float) -> None:
         cancelled = _cancelled.get()
-        (cancelled or threading.Event()).wait(max(seconds, 0))
+        (cancelled or _Event()).block_until(monotonic() + seconds)
         if cancelled:
             self._check()
 
@@ -126,9 +156,22 @@ class BlockingDriver:
     async def offload(self, function: Callable[[], T]) -> T:
         return function()
 
-    def spawn(self, job: Job) -> Callable[[], object]:
-        cancelled = threading.Event()
+    def spawn(self, job: Job) -> None:
+        self._start(job, _Event())
 
+    @contextmanager
+    def running(self, job: Job) -> Iterator[None]:
+        cancelled = _Event()
+        try:
+            try:
+                self._start(job, cancelled)
+                yield
+            finally:
+                cancelled.set()
+        finally:
+            cancelled.set()  # After an interruption of the first one, a lease would be renewed for ever.
+
+    def _start(self, job: Job, cancelled: _Event) -> None:
         def main() -> None:
             _cancelled.set(cancelled)
             with suppress(_Cancelled, ClientClosed):
@@ -137,12 +180,12 @@ class BlockingDriver:
 
         self._spawned.add(cancelled)
         try:
-            threading.Thread(target=main, name="pairdb", daemon=True).start()
-        except RuntimeError:
+            _thread.start_new_thread(main, ())
+        except RuntimeError as error:
+            raise_if_interruption(error)
             self._spawned.discard(cancelled)
             job.close()
             raise
-        return cancelled.set
 
     async def shield(self, job: Job) -> None:
         await job
@@ -153,6 +196,36 @@ class BlockingDriver:
         self._closed = True
         for idle in self._idle.copy().values():
             _disconnect(idle)
+
+
+def _look_up(address: Address, due: float) -> list[Endpoint]:
+    """Return where a connection can go. The lookup of a name has no timeout, so it runs in another thread."""
+    host = address.ip or address.host
+    endpoints: list[Endpoint] = []
+    failure: OSError = TimeoutError("the lookup of the host has timed out")
+    ended = _Event()
+
+    def main() -> None:
+        nonlocal failure
+        try:
+            found = socket.getaddrinfo(host, address.port, 0, socket.SOCK_STREAM)
+            endpoints.extend([(family, place) for family, _, _, _, place in found])
+        except OSError as error:
+            raise_if_interruption(error)
+            failure = error
+        ended.set()
+
+    if is_ip(host) and "%" not in host:  # Only a lookup finds the interface of a link-local address.
+        return [(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, address.port))]
+    try:
+        _thread.start_new_thread(main, ())
+    except RuntimeError as error:  # An interpreter that is exiting starts no thread.
+        raise_if_interruption(error)
+        main()
+    ended.block_until(due)
+    if not endpoints:
+        raise connect_error(address, failure) from failure
+    return endpoints
 
 
 def _content_type(response: Response) -> str:
@@ -177,8 +250,10 @@ def _disconnect(idle: list[Connection]) -> None:
 
 
 def _reuse(idle: list[Connection]) -> Connection | None:
-    with suppress(IndexError):  # Another thread may take the last connection.
+    try:
         while not (connection := idle.pop()).reusable():
             connection.disconnect()
-        return connection
-    return None
+    except IndexError as error:  # Another thread may take the last connection.
+        raise_if_interruption(error)
+        return None
+    return connection

@@ -11,6 +11,7 @@ from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from ._errors import InvalidRequest
+from ._interruptions import raise_if_interruption
 
 T = TypeVar("T")
 
@@ -155,6 +156,7 @@ def encode(codec: Codec, value: object) -> bytes:
     try:
         return bytes(value if isinstance(value, (bytes, bytearray, memoryview)) else memoryview(codec.encode(value)))
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
+        raise_if_interruption(error)
         raise InvalidRequest(f"cannot encode the value: {error}") from error
 
 

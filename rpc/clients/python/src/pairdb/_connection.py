@@ -8,23 +8,28 @@ socket had timeouts of its own, that would look like one of them, and the bytes 
 """
 
 import errno
+import os
 import select
 import socket
 import ssl
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from time import monotonic
-from typing import TypeGuard
+from typing import Any, TypeGuard
 
 from ._addresses import TLS, Address
 from ._driver import IDLE_SECONDS
 from ._errors import ClientClosed, InvalidRequest
 from ._http import POLL_SECONDS, Request, Response, connect_error
+from ._interruptions import is_interruption
 
 try:
     from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpResponseParser
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError("pairdb needs the package httptools: pip install httptools", name=error.name) from error
+
+Endpoint = tuple[socket.AddressFamily, tuple[Any, ...]]
 
 _READ_BYTES = 64 << 10
 _MAX_HEADER_BYTES = 64 << 10  # The read that completes the headers may exceed this limit.
@@ -57,6 +62,8 @@ class _Reader:
         self.body: list[bytes] = []
         self.on_body = self.body.append
         self._parser = HttpResponseParser(self)
+        self._refused = False
+        """Whether a callback has stopped the parser on purpose."""
         self.begin()
 
     def begin(self) -> None:
@@ -91,9 +98,11 @@ class _Reader:
             self._parser.feed_data(data)
         except (HttpParserError, HttpParserUpgrade) as error:
             # The parser also wraps what a signal raises in a callback, such as KeyboardInterrupt.
-            # If the caller is handling an exception, Python makes that one the context instead.
-            cause = error.__context__ if isinstance(error, HttpParserCallbackError) else None
-            if cause and cause is not handled and not isinstance(cause, BadResponse | HttpParserError):
+            if isinstance(error, HttpParserCallbackError) and not self._refused:
+                cause = error.__context__
+                # If the caller is handling an exception, Python makes that one the context, and drops the signal's.
+                if not cause or cause is handled:
+                    cause = InterruptedError("a signal's handler has raised an exception")
                 raise cause from None
             if not self.complete:
                 raise BadResponse(repr(error)) from error
@@ -106,6 +115,7 @@ class _Reader:
 
     def on_message_begin(self) -> None:
         if self.complete:
+            self._refused = True
             raise BadResponse("a response has no request")
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -122,25 +132,74 @@ class _Reader:
             self.complete = True
             self.keep_alive = self._parser.should_keep_alive()
         elif self.body:
+            self._refused = True
             raise BadResponse("an interim response has content")
 
 
 class Connection:
     """A connection whose waits end at a deadline. `check` runs before each wait, and may raise an exception."""
 
-    def __init__(self, address: Address, due: float, tls: TLS, check: Callable[[], None]) -> None:
+    def __init__(
+        self, address: Address, endpoints: list[Endpoint], due: float, tls: TLS, check: Callable[[], None]
+    ) -> None:
         self._check = check
         self._interrupted = False
         self._reader = _Reader()
         try:
-            self._socket = socket.create_connection((address.ip or address.host, address.port), _left(due))
-            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self._connect_any(endpoints, due)
             if address.secure:
-                self._socket.settimeout(_left(due))
-                self._socket = tls.context().wrap_socket(self._socket, server_hostname=address.host)
-            self._socket.setblocking(False)
+                self._handshake(address, due, tls)
         except OSError as error:
-            raise connect_error(address, error) from error
+            if is_failure(error):
+                raise connect_error(address, error) from error
+            raise
+
+    def _connect_any(self, endpoints: list[Endpoint], due: float) -> None:
+        """Try the endpoints in turn. socket.create_connection would take an interruption for a failure."""
+        for endpoint in endpoints:
+            try:
+                self._connect(endpoint, due)
+                return
+            except OSError as error:
+                if not is_failure(error) or endpoint is endpoints[-1]:
+                    raise
+
+    def _connect(self, endpoint: Endpoint, due: float) -> None:
+        family, place = endpoint
+        self._socket = socket.socket(family)
+        try:
+            self._socket.setblocking(False)
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            with suppress(BlockingIOError):
+                self._socket.connect(place)
+            self._wait_until(due, writing=True)
+            code = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+            if code:
+                raise OSError(code, os.strerror(code))
+        except BaseException:
+            self._socket.close()
+            raise
+
+    def _handshake(self, address: Address, due: float, tls: TLS) -> None:
+        try:
+            secured = tls.context().wrap_socket(
+                self._socket, server_hostname=address.host, do_handshake_on_connect=False
+            )
+            self._socket = secured
+            while True:
+                try:
+                    secured.do_handshake()
+                    return
+                except _WOULD_BLOCK as error:
+                    self._wait_until(due, writing=isinstance(error, ssl.SSLWantWriteError))
+        except BaseException:
+            self._socket.close()
+            raise
+
+    def _wait_until(self, due: float, *, writing: bool) -> None:
+        while not self._ready(min(_left(due), POLL_SECONDS), writing=writing):
+            if monotonic() >= due:
+                raise _timeout()
 
     def exchange(self, message: bytes, due: float, gives_up: Callable[[], bool] | None) -> Response:
         """Send a request, and return the response without its content."""
@@ -240,15 +299,17 @@ class Connection:
     def _ready(self, timeout: float, *, writing: bool = False) -> bool:
         """Wait until the socket is readable, or with `writing` also until it is writable."""
         if not hasattr(select, "poll"):
-            return any(select.select([self._socket], [self._socket] if writing else [], [], timeout))
+            return any(select.select([self._socket], [self._socket] if writing else [], [self._socket], timeout))
         poll = select.poll()
         poll.register(self._socket, select.POLLIN | select.POLLOUT if writing else select.POLLIN)
         return bool(poll.poll(1000 * timeout))
 
 
 def is_failure(error: BaseException) -> TypeGuard[Exception]:
-    """Tell a connection's failure from an exception that a signal's handler has raised, such as a TimeoutError."""
-    return isinstance(error, BadResponse) or (isinstance(error, OSError) and error.errno is not None)
+    """Tell a connection's failure from an interruption, such as a TimeoutError."""
+    if isinstance(error, OSError):
+        return error.errno is not None and not is_interruption(error)  # What gevent throws has no handler.
+    return isinstance(error, BadResponse)
 
 
 def _timeout() -> TimeoutError:

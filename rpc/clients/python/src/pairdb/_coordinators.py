@@ -9,13 +9,13 @@ All state is replaced in single steps, and every wait ends by the clock. So thre
 import math
 import socket
 from contextlib import suppress
-from ipaddress import ip_address
 from time import monotonic
 
-from ._addresses import Address
+from ._addresses import Address, is_ip
 from ._driver import Driver, Job
 from ._errors import PairDBError
 from ._http import Request
+from ._interruptions import raise_if_interruption
 
 _INTERVAL_SECONDS = 10  # The time between the lookups of a name, and between the probes of a coordinator.
 _URGENT_SECONDS = 1  # The same for lookups after a failure, and for probes while no coordinator works.
@@ -30,12 +30,9 @@ class _Name:
     def __init__(self, configured: Address) -> None:
         self.configured = configured
         self.addresses = [configured]
-        self.looked_up_at = -math.inf
+        self.looked_up_at = math.inf if is_ip(configured.host) else -math.inf
         self.running_until = 0.0
         self.awaited_until = 0.0
-        with suppress(ValueError):
-            ip_address(configured.host)
-            self.looked_up_at = math.inf
 
     def stale(self, now: float) -> bool:
         age = now - self.looked_up_at
@@ -110,8 +107,10 @@ def _start_probes(driver: Driver, addresses: list[Address], now: float) -> bool:
 
 
 def spawn(driver: Driver, job: Job) -> None:
-    with suppress(RuntimeError):  # An interpreter that is exiting starts no thread.
+    try:
         driver.spawn(job)
+    except RuntimeError as error:  # An interpreter that is exiting starts no thread.
+        raise_if_interruption(error)
 
 
 async def _look_up(driver: Driver, name: _Name) -> None:

@@ -5,6 +5,7 @@ The blocking driver blocks instead, so that a coroutine runs to its end in one s
 """
 
 from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from contextlib import AbstractContextManager
 from typing import Protocol, TypeVar
 
 from ._addresses import TLS, Address
@@ -17,9 +18,17 @@ IDLE_SECONDS = 55
 """How long an unused connection stays open. Common proxies close it after 60 s."""
 
 
+class Event(Protocol):
+    def set(self) -> None:
+        """End all waits, now and later."""
+
+    async def wait_until(self, due: float) -> bool:
+        """Wait for `set`, or return False at the time due. All such times are those of time.monotonic."""
+
+
 class Semaphore(Protocol):
     async def take(self, due: float) -> bool:
-        """Take a permit, or return False at the time due. All such times are those of time.monotonic."""
+        """Take a permit, or return False at the time due."""
 
     def release(self) -> None: ...
 
@@ -27,7 +36,9 @@ class Semaphore(Protocol):
 class Driver(Protocol):
     """The connections and background jobs of a client in one process and event loop."""
 
-    semaphore: Callable[[int], Semaphore]
+    event: Callable[[], Event]
+    semaphore: Callable[[int], Semaphore] | None
+    """Limits the calls in flight. The blocking driver has none, because an interrupted call could keep its permit."""
     gathers: bool
     """Whether concurrent calls can share a request."""
 
@@ -51,8 +62,11 @@ class Driver(Protocol):
     async def offload(self, function: Callable[[], T]) -> T:
         """Call a function that may block forever. Only the calling job waits for it."""
 
-    def spawn(self, job: Job) -> Callable[[], object]:
-        """Run a job in the background, and return the function that cancels the job."""
+    def spawn(self, job: Job) -> None:
+        """Run a job in the background."""
+
+    def running(self, job: Job) -> AbstractContextManager[None]:
+        """Run a job in the background, and cancel it at the end of a block."""
 
     async def shield(self, job: Job) -> None:
         """Run a job to its end, even if the caller is cancelled."""

@@ -14,6 +14,7 @@ from ._codec import to_json
 from ._driver import Driver
 from ._errors import PairDBError, Unavailable
 from ._http import MALFORMED, MIXED_CALLS, POLL_SECONDS, Request, Response, exchange_error, response_error, split
+from ._interruptions import raise_if_interruption
 
 _MAX_CALLS, _MAX_BYTES, _MAX_CALL_BYTES = 256, 512 << 10, 64 << 10
 _MAX_REQUESTS = 64
@@ -132,6 +133,7 @@ class Gatherer:
                     result = json.loads(line)
                     calls[result.get("index", 0)].settle(_decode(result, response))
             except MALFORMED as error:
+                raise_if_interruption(error)
                 raise exchange_error(address, error) from error
 
     def _refusal(self, address: Address, response: Response, mixed: bool) -> Exception:

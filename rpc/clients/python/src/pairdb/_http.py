@@ -6,7 +6,6 @@ import ssl
 import sys
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Any
@@ -15,6 +14,7 @@ from urllib.parse import quote
 from ._addresses import Address
 from ._codec import T
 from ._errors import DeadlineExceeded, Misconfigured, PairDBError, Unavailable, decode_error, error_for
+from ._interruptions import is_interruption, raise_if_interruption
 
 MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 """What reading a response raises if the response is not a coordinator's."""
@@ -141,7 +141,7 @@ class Response:
         except BaseException as error:
             if self.stream:
                 self.stream.close()
-            if not isinstance(error, MALFORMED):
+            if not isinstance(error, MALFORMED) or is_interruption(error):
                 raise
             text = f"{address.url} responded with {self.status}, but not like a coordinator"
             raise error_for("UNEXPECTED_RESPONSE", text) from error
@@ -170,11 +170,13 @@ def sentry_span() -> Any:
 
 def response_error(address: Address, response: Response) -> PairDBError:
     """Return the error that a coordinator or a proxy reports."""
-    with suppress(*MALFORMED):
+    try:
         error = decode_error(response.json(), response.headers.get("pairdb-version"))
         if response.status == 400 and re.search("Content-Digest does not match|body is required", error.args[0]):
             return Unavailable(f"a request to {address.url} was damaged or repeated on its way")
         return error
+    except MALFORMED as malformed:
+        raise_if_interruption(malformed)
     status = response.status
     if status == 400 and b"HTTPS" in response.content:
         return Misconfigured(f"{address.url} requires TLS: pass ca, or an address with https://", "not_applied")

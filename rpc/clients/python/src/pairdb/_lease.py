@@ -57,7 +57,7 @@ class AsyncLease:
         self._end = self._wall_end = 0.0
         self._loss: str | None = None
         self._failure: PairDBError | None = None
-        self._ended = session.driver.semaphore(0)
+        self._ended = session.driver.event()
 
     @property
     def lost(self) -> bool:
@@ -80,8 +80,7 @@ class AsyncLease:
         limit = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
         due = math.inf if limit is None else monotonic() + limit
         while not self.lost and monotonic() < due:
-            if await self._ended.take(min(due, monotonic() + min(self._left(), _CLOCK_SECONDS))):
-                self._ended.release()  # Wake the next waiter.
+            await self._ended.wait_until(min(due, monotonic() + min(self._left(), _CLOCK_SECONDS)))
         return self.lost
 
     def _left(self) -> float:
@@ -91,7 +90,7 @@ class AsyncLease:
     def _lose(self, why: str) -> None:
         if self._loss is None:
             self._loss = why
-            self._ended.release()
+            self._ended.set()
 
     def _terms(self, **more: object) -> bytes:
         return to_json({"holder": self.holder, "ttl_ms": math.ceil(self._ttl * 1000), **more})
@@ -239,14 +238,16 @@ async def lease(
         if holder is None and not certain and os.getpid() == held._pid:  # Another process may use a chosen name.
             await session.driver.shield(_abandon(session, held, request.sent + request.wait))
         raise
-    stop = session.driver.spawn(held._keep())
     try:
-        yield held
-        held.check()
+        with session.driver.running(held._keep()):
+            try:
+                yield held
+                held.check()
+            finally:
+                if os.getpid() == held._pid:
+                    held._lose("was released")
     finally:
         if os.getpid() == held._pid:
-            held._lose("was released")
-            stop()
             await session.driver.shield(_release(session, held, held.token, min(ttl, session.timeout)))
 
 

@@ -1,11 +1,11 @@
 """Keys from parts. Their format is in users' data, and must never change. ops/docs/key-format.md defines it."""
 
 import re
-from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime, timezone
 
 from ._errors import InvalidRequest, PairDBError
+from ._interruptions import raise_if_interruption
 
 _MAX_KEY_BYTES = 1024
 _EMPTY_TEXT = "~"
@@ -63,6 +63,7 @@ def _join(parts: tuple[KeyPart, ...], suffix: str) -> str:
         try:
             segments.append(_encode(part))
         except ValueError as wanted:
+            raise_if_interruption(wanted)
             raise InvalidRequest(f"part {place} of the key is {part!r:.120}, want {wanted}") from None
 
     tags = [place for place, part in enumerate(parts, 1) if isinstance(part, Tag)]
@@ -110,7 +111,8 @@ def _encode_time(time: datetime) -> str:
         raise ValueError("a datetime with a time zone")
     try:
         utc = time.astimezone(timezone.utc)
-    except OverflowError:
+    except OverflowError as error:
+        raise_if_interruption(error)
         raise ValueError("a year from 1 to 9999 in UTC") from None
     segment = "@" + utc.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     if _decode(segment) != utc:  # Unlike a test of the microseconds, this also notices a subclass with nanoseconds.
@@ -120,10 +122,12 @@ def _encode_time(time: datetime) -> str:
 
 def _verified(segment: str, place: int) -> KeyPart:
     """Return the part that is encoded as exactly this segment."""
-    with suppress(ValueError):
+    try:
         part = _decode(segment)
         if _encode(part) == segment:
             return part
+    except ValueError as error:
+        raise_if_interruption(error)
     raise InvalidRequest(f"part {place} of the key is {segment!r:.80}, want a part that make_key has made")
 
 

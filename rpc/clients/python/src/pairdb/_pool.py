@@ -1,19 +1,19 @@
 """What a client shares with its handles for other tenants. It refers to no handle, so none has to be closed."""
 
 import os
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 from ._addresses import TLS, ContendedKeys
 from ._comparison import Comparisons
 from ._coordinators import Coordinators
-from ._driver import Driver, Semaphore
+from ._driver import Driver, Event, Semaphore
 from ._gather import Gatherer
 from ._stamps import ClusterClock
 from ._tokens import Renewer, Tokens
 
-# These limits hold for each tenant. Watches and leases do not count, so that load cannot delay a renewal.
+# These limits hold for each tenant under asyncio. Watches and leases do not count, so that load cannot delay a renewal.
 _MAX_REQUESTS = 32
 _MAX_GATHERED_CALLS = 1024
 _SHARES = 4  # All tenants together have this many times the slots of one.
@@ -45,16 +45,16 @@ class _Share:
 class Slots:
     """Limits the attempts in flight, so that a slow tenant leaves room for others. An idle tenant takes no memory."""
 
-    def __init__(self, driver: Driver, per_tenant: int) -> None:
-        self._driver = driver
+    def __init__(self, semaphore: Callable[[int], Semaphore], per_tenant: int) -> None:
+        self._semaphore = semaphore
         self._per_tenant = per_tenant
-        self._total = driver.semaphore(_SHARES * per_tenant)
+        self._total = semaphore(_SHARES * per_tenant)
         self._shares: WeakValueDictionary[str, Semaphore] = WeakValueDictionary()
 
     def of(self, tenant: str) -> Semaphore:
         if share := self._shares.get(tenant):
             return share
-        return self._shares.setdefault(tenant, _Share(self._driver.semaphore(self._per_tenant), self._total))
+        return self._shares.setdefault(tenant, _Share(self._semaphore(self._per_tenant), self._total))
 
 
 class Local:
@@ -64,10 +64,10 @@ class Local:
         self.driver = driver
         self.renewer = Renewer(tokens, driver)
         self.gatherer = Gatherer(driver)
-        self.requests = Slots(driver, _MAX_REQUESTS)
-        self.gathered_calls = Slots(driver, _MAX_GATHERED_CALLS)
-        self.turns: WeakValueDictionary[tuple[str, str], Semaphore] = WeakValueDictionary()
-        """The tenants and keys on which transactions take turns, because of a conflict."""
+        self.requests = Slots(driver.semaphore, _MAX_REQUESTS) if driver.semaphore else None
+        self.gathered_calls = Slots(driver.semaphore, _MAX_GATHERED_CALLS) if driver.semaphore else None
+        self.turns: dict[tuple[str, str], Event] = {}
+        """The tenants and keys on which transactions take turns because of a conflict, with the last turn's end."""
 
 
 @dataclass(repr=False)

@@ -157,7 +157,8 @@ class Session:
         misconfigured: set[str] = set()
         too_old: set[Address] = set()
         while True:
-            slots = None if urgent else (local.gathered_calls if gather else local.requests).of(request.tenant)
+            limit = local.gathered_calls if gather else local.requests
+            slots = limit.of(request.tenant) if limit and not urgent else None
             if slots and not await slots.take(last_start):
                 error: PairDBError = DeadlineExceeded("the client had too many other calls in flight")
                 break

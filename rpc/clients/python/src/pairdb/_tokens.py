@@ -8,16 +8,17 @@ import json
 import logging
 import math
 from base64 import urlsafe_b64decode
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from time import monotonic, time
 
 from ._arguments import header
-from ._driver import Driver, Semaphore
+from ._driver import Driver, Event
 from ._errors import error_for
 from ._http import MALFORMED
+from ._interruptions import raise_if_interruption
 
 TokenFunction = Callable[[], str | Awaitable[str]]
 Token = str | TokenFunction
@@ -49,7 +50,8 @@ def _credential(token: str, serial: int) -> Credential:
     authorization = header("the token", "Bearer " + token)
     try:
         expiry = float(json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"])
-    except MALFORMED:
+    except MALFORMED as error:
+        raise_if_interruption(error)
         return Credential(authorization, serial)
 
     # If a new token seems expired, this machine's clock may be ahead. Only a coordinator can tell.
@@ -74,13 +76,18 @@ class _Renewal:
 
     serial: int
     began: float
-    ended: Semaphore
+    ended: Event
     running: bool = True
     error: Exception | None = None
+    spawned: bool = False
+    claims: list[object] = field(default_factory=list)
+    """One object for each job that was spawned for the call. Only the first job makes it."""
+    successors: list["_Renewal"] = field(default_factory=list)
+    """The candidates for the next call. Only the first counts, so threads agree without a lock."""
 
     async def wait(self, due: float) -> None:
-        if self.running and due > monotonic() and await self.ended.take(due):
-            self.ended.release()  # Wake the next waiter.
+        if self.running and due > monotonic():
+            await self.ended.wait_until(due)
 
 
 class Renewer:
@@ -90,9 +97,16 @@ class Renewer:
         self._tokens = tokens
         self._driver = driver
         self._patience = tokens.timeout / 2  # An operation outlasts one call that hangs.
-        self._lock = driver.semaphore(1)
-        self._last = _Renewal(0, -math.inf, driver.semaphore(0), running=False)
+        self._known = _Renewal(0, -math.inf, driver.event(), running=False, spawned=True)
         self._running: set[int] = set()
+
+    @property
+    def _last(self) -> _Renewal:
+        last = self._known
+        while last.successors:
+            last = last.successors[0]
+        self._known = last
+        return last
 
     async def get(self, rejected: int, due: float) -> Credential:
         """Return a token whose serial is above `rejected`, or raise a temporary error."""
@@ -117,8 +131,7 @@ class Renewer:
         error.retry_after = _RETRY_SECONDS
         raise error from renewal.error
 
-    @contextmanager
-    def renewing(self) -> Iterator[None]:
+    def renewing(self) -> AbstractContextManager[None]:
         """Keep the token fresh during a block that waits, and will need a token afterwards."""
 
         async def keep() -> None:
@@ -126,12 +139,7 @@ class Renewer:
                 await self._driver.sleep(_RENEWAL_SECONDS)
                 await self._renew_if_due()
 
-        stop = self._driver.spawn(keep()) if self._tokens.function else None
-        try:
-            yield
-        finally:
-            if stop and not self._driver.obsolete():
-                stop()
+        return self._driver.running(keep()) if self._tokens.function else nullcontext()
 
     async def _renew_if_due(self) -> None:
         current = self._tokens.current
@@ -140,26 +148,29 @@ class Renewer:
 
     async def _renew(self, old: Credential, pause: float) -> _Renewal:
         """Return the latest call of the function. Begin one, unless the last is under way or younger than `pause`."""
-        if not await self._lock.take(monotonic() + self._patience):
-            return self._last
-        try:
-            tokens = self._tokens
-            recent = monotonic() - self._last.began < (self._patience if self._last.running else pause)
-            if recent or tokens.current is not old or len(self._running) >= _MAX_RUNNING:
-                return self._last
-
+        tokens = self._tokens
+        last = self._last
+        recent = monotonic() - last.began < (self._patience if last.running else pause)
+        if not recent and tokens.current is old and len(self._running) < _MAX_RUNNING:
             tokens.calls += 1
-            renewal = self._last = _Renewal(tokens.calls, monotonic(), self._driver.semaphore(0))
+            last.successors.append(_Renewal(tokens.calls, monotonic(), self._driver.event()))
+
+        renewal = self._last
+        if not renewal.spawned:  # The operation that has added the renewal may have been interrupted.
             context = copy_context()
             try:
                 self._driver.spawn(self._call(renewal, context))
-            except RuntimeError:  # An interpreter that is exiting starts no thread.
+            except RuntimeError as error:  # An interpreter that is exiting starts no thread.
+                raise_if_interruption(error)
                 await self._call(renewal, context)
-            return renewal
-        finally:
-            self._lock.release()
+            renewal.spawned = True
+        return renewal
 
     async def _call(self, renewal: _Renewal, context: Context) -> None:
+        claim = object()
+        renewal.claims.append(claim)
+        if renewal.claims[0] is not claim:
+            return
         tokens = self._tokens
         function = tokens.function
         assert function
@@ -172,9 +183,10 @@ class Renewer:
             if credential.serial > tokens.current.serial:
                 tokens.current = credential
         except Exception as error:
+            raise_if_interruption(error)
             renewal.error = error
             logging.getLogger("pairdb").debug("the token function has failed: %r", error)
         finally:
             self._running.discard(renewal.serial)
             renewal.running = False
-            renewal.ended.release()
+            renewal.ended.set()

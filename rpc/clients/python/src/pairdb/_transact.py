@@ -1,7 +1,6 @@
 """Optimistic transactions: a function runs again until nothing that it has read has changed."""
 
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import ExitStack
 from dataclasses import replace
 from time import monotonic
 
@@ -27,6 +26,7 @@ from ._driver import T
 from ._entry import Duration, Entry
 from ._errors import Contention, Forbidden, InvalidRequest, LeaseLost, NotANumber, OutOfBounds, PairDBError
 from ._help import internal
+from ._interruptions import raise_if_interruption
 from ._keys import read
 from ._session import Session, backoff, slack
 
@@ -192,6 +192,33 @@ class AsyncTransaction:
         return await commit(self._session, compare=compare, then=steps, idempotent=self._idempotent, timeout=left)
 
 
+class _Turn:
+    """A call's place in the queue for a key. It waits only for its predecessor, so a lost turn delays others once."""
+
+    def __init__(self, session: Session) -> None:
+        local = session.local
+        self._tenant = session.tenant_id
+        self._turns = local.turns
+        self._ended = local.driver.event()
+        self.key = ""
+        """The key, once the call has joined a queue."""
+
+    def must_queue(self, key: str) -> bool:
+        return not self.key and (self._tenant, key) in self._turns
+
+    async def wait(self, key: str, due: float) -> None:
+        self.key = key
+        predecessor = self._turns.get((self._tenant, key))
+        self._turns[self._tenant, key] = self._ended
+        if predecessor:
+            await predecessor.wait_until(due)
+
+    def end(self) -> None:
+        self._ended.set()
+        if self._turns.get((self._tenant, self.key)) is self._ended:
+            self._turns.pop((self._tenant, self.key), None)
+
+
 async def transact(
     session: Session,
     function: Callable[[AsyncTransaction], Awaitable[T]],
@@ -203,40 +230,54 @@ async def transact(
 
     The changes take effect together, and only if nothing that the function has read has changed since. Otherwise
     the function runs again, so it must have no other effects. An exception discards the changes, and propagates
-    only if the reads were consistent. Raises Contention if others keep changing the keys until the timeout.
+    only if the reads were consistent. One that a signal's handler raises, or that is no Exception, always propagates.
+    Raises Contention if others keep changing the keys until the timeout.
     """
     due = session.due(timeout)
-    last_start, conflicts, queued = due - 2 * slack(due), 0, False
+    turn = _Turn(session)
+    try:
+        try:
+            return await _run_until_committed(session, function, idempotent, due, turn)
+        finally:
+            turn.end()
+    finally:
+        turn.end()  # After an interruption of the first one, the next call would wait for half of its time.
+
+
+async def _run_until_committed(
+    session: Session,
+    function: Callable[[AsyncTransaction], Awaitable[T]],
+    idempotent: bool | None,
+    due: float,
+    turn: _Turn,
+) -> T:
+    last_start, conflicts = due - 2 * slack(due), 0
     overtaken = 0
-    with ExitStack() as turn:
-        while True:
-            began = monotonic()
-            tx = AsyncTransaction(session, due, idempotent)
-            try:
-                result = await function(tx)
-            except Exception:
-                if await tx._commit([]):
-                    raise
-            else:
-                must_queue = not queued and (session.tenant_id, _contended_key(tx)) in session.local.turns
-                if not must_queue and await tx._commit(tx._steps):
-                    return result
-            conflicts += 1
-            overtaken += tx._overtaken
-            if overtaken == _MAX_OVERTAKEN:
-                raise InvalidRequest(_RANGE_TOO_LARGE, "not_applied")
-            if not queued and (key := _contended_key(tx)):
-                # Only one of the calls that read a version can commit, so the calls of this client take turns.
-                # A turn only saves work, and a call that has waited for half of its time goes on without one.
-                queued = True
-                semaphore = session.local.turns.setdefault((session.tenant_id, key), session.driver.semaphore(1))
-                if await semaphore.take((monotonic() + last_start) / 2):
-                    turn.callback(semaphore.release)
-            else:
-                now = monotonic()
-                await session.driver.sleep(_conflict_pause(conflicts, now - began, last_start - now))
-            if monotonic() >= last_start:
-                raise Contention("others kept changing the keys", "not_applied")
+    while True:
+        began = monotonic()
+        tx = AsyncTransaction(session, due, idempotent)
+        try:
+            result = await function(tx)
+        except Exception as error:
+            raise_if_interruption(error)  # A time limit strikes only once, so another run would commit after it.
+            if await tx._commit([]):
+                raise
+        else:
+            if not turn.must_queue(_contended_key(tx)) and await tx._commit(tx._steps):
+                return result
+        conflicts += 1
+        overtaken += tx._overtaken
+        if overtaken == _MAX_OVERTAKEN:
+            raise InvalidRequest(_RANGE_TOO_LARGE, "not_applied")
+        if not turn.key and (key := _contended_key(tx)):
+            # Only one of the calls that read a version can commit, so the calls of this client take turns.
+            # A turn only saves work, and a call that has waited for half of its time goes on without one.
+            await turn.wait(key, (monotonic() + last_start) / 2)
+        else:
+            now = monotonic()
+            await session.driver.sleep(_conflict_pause(conflicts, now - began, last_start - now))
+        if monotonic() >= last_start:
+            raise Contention("others kept changing the keys", "not_applied")
 
 
 def _conflict_pause(conflicts: int, run: float, left: float) -> float:

@@ -164,29 +164,28 @@ async def mirror(session: Session, prefix: str = "", *, timeout: Duration | None
 
     The block begins when the existing keys have arrived, which must happen within `timeout`.
     """
-    mirrored, settled = Mirror(session), session.driver.semaphore(0)
+    mirrored, settled = Mirror(session), session.driver.event()
 
     async def follow() -> None:
         try:
             while not isinstance(mirrored.error, ClientClosed):
                 try:
-                    await mirrored._follow(watch(session, prefix), settled.release)
+                    await mirrored._follow(watch(session, prefix), settled.set)
                 except PairDBError as error:
                     log.warning("the mirror of %r has failed: %s", prefix, error)
                     mirrored.error = error
-                    settled.release()
+                    settled.set()
                 await session.driver.sleep(backoff(1, 1))
         finally:
             mirrored._ended = True
 
     due = session.due(timeout)
-    stop = session.driver.spawn(follow())
-    try:
-        if not await settled.take(due):
-            raise DeadlineExceeded(f"the keys with the prefix {prefix!r} did not arrive in time")
-        if error := mirrored.error:
-            raise error
-        yield mirrored
-    finally:
-        mirrored._ended = True
-        stop()
+    with session.driver.running(follow()):
+        try:
+            if not await settled.wait_until(due):
+                raise DeadlineExceeded(f"the keys with the prefix {prefix!r} did not arrive in time")
+            if error := mirrored.error:
+                raise error
+            yield mirrored
+        finally:
+            mirrored._ended = True

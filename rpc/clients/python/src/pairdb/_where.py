@@ -12,6 +12,7 @@ from uuid import UUID
 
 from ._codec import Codec, to_json
 from ._errors import InvalidRequest
+from ._interruptions import raise_if_interruption
 
 Where = Mapping[str, Any]
 """Maps a field to the value that it must have, or to the result of `op`."""
@@ -47,6 +48,7 @@ def encode_where(where: Where) -> bytes:
         try:
             members.append(_member(field, _condition(condition)))
         except (ValueError, OverflowError) as error:
+            raise_if_interruption(error)
             raise InvalidRequest(f"where: the field {field!r:.80}: {error}") from None
     return b"{%b}" % b",".join(members)
 
