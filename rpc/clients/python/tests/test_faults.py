@@ -1,3 +1,4 @@
+import gzip
 import os
 import socket
 import time
@@ -86,6 +87,21 @@ def test_foreign_response(connect: Connect, serve: Serve, status: int, reason: s
     with pytest.raises(pairdb.PairDBError) as raised:
         connect(serve(page)).delete("k")
     assert (raised.value.reason, raised.value.outcome) == (reason, outcome)
+
+
+@pytest.mark.parametrize("header", [b"Content-Encoding: gzip", b"Content-Encoding: x-gzip", b"Transfer-Encoding: gzip"])
+def test_compressed_content_is_never_a_value(connect: Connect, serve: Serve, header: bytes) -> None:
+    def compress(connection: socket.socket) -> None:
+        connection.recv(65536)
+        connection.sendall(b"HTTP/1.1 200 OK\r\nPairDB-Version: 1\r\n%b\r\n\r\n%b" % (header, gzip.compress(b"value")))
+
+    db = connect(serve(compress))
+    if header == b"Content-Encoding: gzip" and not isinstance(db, Client):  # aiohttp decodes it.
+        entry = db.get("k")
+        assert entry
+        assert entry.value == b"value"
+    else:
+        assert "want no compression" in str(failure(db.get, "k"))
 
 
 def test_damaged_value_is_sent_again(connect: Connect, relay: Relay) -> None:

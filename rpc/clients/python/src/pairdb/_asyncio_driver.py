@@ -17,11 +17,12 @@ from yarl import URL
 
 from ._addresses import TLS, Address
 from ._driver import IDLE_SECONDS, Event, Job, Semaphore, T
-from ._errors import ClientClosed
-from ._http import POLL_SECONDS, Request, Response, Stream, connect_error, exchange_error
+from ._errors import ClientClosed, PairDBError
+from ._http import POLL_SECONDS, Request, Response, Stream, check_codings, connect_error, exchange_error
 from ._interruptions import raise_if_interruption
 
 _LARGE_BYTES = 1 << 20  # aiohttp warns of a larger body unless it is a file.
+_CODINGS = ("gzip", "deflate")  # Each version of aiohttp decodes these.
 _BROKEN = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
 
 
@@ -111,6 +112,7 @@ class AsyncioDriver:
         if not self._http or self._http.closed:
             raise ClientClosed("the client or its event loop is closed", "not_applied")
         target, headers, body = request.encode()
+        headers["Accept-Encoding"] = ", ".join(_CODINGS)
         if address.ip:
             headers["Host"] = address.authority
         response = await self._http.request(
@@ -123,6 +125,11 @@ class AsyncioDriver:
             allow_redirects=False,
             timeout=aiohttp.ClientTimeout(connect=max(request.connect_by - monotonic(), 1e-3), ceil_threshold=math.inf),
         )
+        try:
+            check_codings(address, Response(response.status, response.headers), _CODINGS)
+        except PairDBError:
+            response.close()
+            raise
 
         async def read(due: float) -> bytes:
             if self.obsolete() or self.scheduler() is not self._loop:

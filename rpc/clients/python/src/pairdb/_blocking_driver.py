@@ -16,7 +16,7 @@ from ._addresses import TLS, Address, is_ip
 from ._connection import Connection, Endpoint, is_failure, serialize
 from ._driver import Event, Job, Semaphore, T
 from ._errors import ClientClosed
-from ._http import POLL_SECONDS, Request, Response, Stream, connect_error, exchange_error, sentry_span
+from ._http import POLL_SECONDS, Request, Response, Stream, check_codings, connect_error, exchange_error, sentry_span
 from ._interruptions import raise_if_interruption
 
 _MAX_IDLE = 48
@@ -107,6 +107,7 @@ class BlockingDriver:
 
         try:
             response = connection.exchange(message, request.due, request.gives_up)
+            check_codings(address, response)
             if request.streams and _content_type(response) == request.streams:
                 return Response(response.status, response.headers, stream=_stream(address, connection))
             response.content = connection.read_all()

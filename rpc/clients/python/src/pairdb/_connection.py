@@ -44,6 +44,7 @@ def serialize(address: Address, request: Request) -> bytes:
     """Return the head and the body together, so that they leave in one packet."""
     target, headers, body = request.encode()
     headers["Host"] = address.authority
+    headers["Accept-Encoding"] = "identity"  # Without this header, a proxy may choose any coding.
     if body is not None:
         headers["Content-Length"] = str(len(body))
     lines = [f"{request.method} {address.resolve(request.tenant, target)} HTTP/1.1", *map(": ".join, headers.items())]

@@ -188,6 +188,16 @@ def response_error(address: Address, response: Response) -> PairDBError:
     return error
 
 
+def check_codings(address: Address, response: Response, decoded: Sequence[str] = ()) -> None:
+    """Refuse content that is still compressed, because it would pass for a value. A failure's status stays useful."""
+    content = response.headers.get("content-encoding", "")
+    transfer = response.headers.get("transfer-encoding", "")
+    plain = content in decoded or content.lower() in ("", "identity")
+    if response.status < 300 and not (plain and transfer.lower() in ("", "chunked")):
+        text = f"a proxy at {address.url} has encoded the response as {content or transfer!r}, want no compression"
+        raise error_for("UNEXPECTED_RESPONSE", text)
+
+
 def connect_error(address: Address, cause: BaseException) -> PairDBError:
     text = f"cannot connect to {address.url}: {cause!r}"
     if isinstance(cause, ssl.SSLCertVerificationError):
