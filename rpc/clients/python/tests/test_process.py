@@ -2,7 +2,9 @@
 
 import asyncio
 import gc
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import Relay, run_python
@@ -55,6 +57,25 @@ def test_several_event_loops(cluster: Cluster, tenant: str) -> None:
     assert [asyncio.run(db.increment("n")) for _ in range(3)] == [1, 2, 3]
     assert len(db._session.pool._locals) == 1
     gc.collect()  # A leaked connection would warn.
+
+
+def test_calls_need_no_thread_of_the_loop(cluster: Cluster, tenant: str) -> None:
+    address = cluster.addresses["http"].replace("127.0.0.1", "localhost")
+    finished = threading.Event()
+
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        busy = loop.run_in_executor(None, finished.wait)
+        try:
+            async with pairdb.AsyncClient(address, tenant=tenant) as db:
+                await db.put("large", bytes(2 << 20))
+                assert await db.get("large")
+        finally:
+            finished.set()
+            await busy
+
+    asyncio.run(main())
 
 
 def test_lease_notices_sleep(db: Client, monkeypatch: pytest.MonkeyPatch) -> None:

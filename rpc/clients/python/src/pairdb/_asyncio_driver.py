@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import math
 import os
+import socket
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Hashable, Iterator
 from concurrent.futures import Future
@@ -13,6 +14,7 @@ from time import monotonic
 from weakref import WeakSet
 
 import aiohttp
+from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
 from ._addresses import TLS, Address
@@ -65,6 +67,44 @@ async def _within(
         await asyncio.wait([task])
         raise
     return task.result()
+
+
+async def _offload(function: Callable[[], T]) -> T:
+    result: Future[T] = Future()
+    result.set_running_or_notify_cancel()
+
+    def main() -> None:
+        try:
+            result.set_result(function())
+        except StopIteration as error:  # A future of asyncio cannot hold it.
+            result.set_exception(RuntimeError(repr(error)))
+        except Exception as error:
+            result.set_exception(error)
+
+    # A function that hangs in the loop's executor would keep the program from ending.
+    threading.Thread(target=main, name="pairdb", daemon=True).start()
+    return await asyncio.wrap_future(result)
+
+
+class _Resolver(AbstractResolver):
+    """Looks up a host in a thread of its own. aiohttp would wait for the loop's executor, which may be busy."""
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        return await _offload(lambda: _look_up(host, port, family))
+
+    async def close(self) -> None:
+        pass
+
+
+def _look_up(host: str, port: int, family: socket.AddressFamily) -> list[ResolveResult]:
+    results: list[ResolveResult] = []
+    for found, _, proto, _, place in socket.getaddrinfo(host, port, family, socket.SOCK_STREAM):
+        ip = f"{place[0]}%{place[3]}" if len(place) == 4 and place[3] else str(place[0])  # Keep the scope of IPv6.
+        flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
+        results.append(ResolveResult(hostname=host, host=ip, port=port, family=found, proto=proto, flags=flags))
+    return results
 
 
 async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
@@ -154,20 +194,7 @@ class AsyncioDriver:
         return await _within(due, result) if inspect.isawaitable(result) else result
 
     async def offload(self, function: Callable[[], T]) -> T:
-        result: Future[T] = Future()
-        result.set_running_or_notify_cancel()
-
-        def main() -> None:
-            try:
-                result.set_result(function())
-            except StopIteration as error:  # A future of asyncio cannot hold it.
-                result.set_exception(RuntimeError(repr(error)))
-            except Exception as error:
-                result.set_exception(error)
-
-        # A function that hangs in the loop's executor would keep the program from ending.
-        threading.Thread(target=main, name="pairdb", daemon=True).start()
-        return await asyncio.wrap_future(result)
+        return await _offload(function)
 
     def spawn(self, job: Job) -> None:
         _start(job, self._spawned)
@@ -195,7 +222,7 @@ class AsyncioDriver:
 
 async def _open() -> AsyncGenerator[aiohttp.ClientSession, None]:
     """Yield a pool of connections. An event loop closes its generators at its end, and so closes the pool."""
-    connector = aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_SECONDS, ttl_dns_cache=1)
+    connector = aiohttp.TCPConnector(limit=0, keepalive_timeout=IDLE_SECONDS, ttl_dns_cache=1, resolver=_Resolver())
     cookies = aiohttp.DummyCookieJar()
     async with aiohttp.ClientSession(connector=connector, cookie_jar=cookies, middlewares=[_send_once]) as http:
         yield http
