@@ -2,6 +2,7 @@
 
 import asyncio
 import hmac
+import signal
 from contextlib import suppress
 from datetime import datetime, timezone
 from typing import Any
@@ -153,8 +154,16 @@ async def mark_overdue(jobs_client: pairdb.AsyncClient, job: Job) -> None:
     await jobs_client.for_tenant(job.tenant).transact(mark)
 
 
+async def run_worker() -> None:
+    async with pairdb.AsyncClient() as jobs_client:
+        worker = Worker(jobs_client, lambda job: mark_overdue(jobs_client, job))
+        working = asyncio.create_task(worker.run())
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, working.cancel)
+        with suppress(asyncio.CancelledError):
+            await working
+
+
 @app.cli.command()
 def work() -> None:
-    """Run the jobs of all customers."""
-    jobs_client = pairdb.AsyncClient()
-    asyncio.run(Worker(jobs_client, lambda job: mark_overdue(jobs_client, job)).run())
+    """Run the jobs of all customers. At SIGTERM, hand the customers over, and finish the running jobs."""
+    asyncio.run(run_worker())

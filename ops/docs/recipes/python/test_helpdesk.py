@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
+from textwrap import dedent
 from threading import Timer
 from typing import Any
 from unittest.mock import patch
@@ -21,7 +22,7 @@ from pairdb.testing import Cluster
 
 import helpdesk
 from helpdesk import app
-from workers import Job
+from workers import SHARDS, Job, add_job
 
 ADA = {"email": "ada@example.com", "password": "pears"}
 PATIENCE = 120  # The limit only ends a stuck test.
@@ -171,6 +172,38 @@ def until_jobs_are_done(db: Client) -> None:
             if not list(db.keys("job/")):
                 break
     limit.cancel()
+
+
+def test_sigterm_hands_the_tenants_over_and_finishes_the_job(
+    pairdb_cluster: Cluster, client: Client, tenant: str
+) -> None:
+    code = """
+        import asyncio, helpdesk
+
+        async def wait_for_input(*_):
+            print("running", flush=True)
+            await asyncio.to_thread(input)
+
+        helpdesk.mark_overdue = wait_for_input
+        with helpdesk.app.app_context():
+            helpdesk.work([])
+    """
+    db = client.for_tenant(tenant)
+    db.transact(lambda tx: add_job(tx, "ticket"))
+    environment = os.environ | {"COORDINATOR_HTTP_ADDR": pairdb_cluster.addresses["http"]}
+    pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    folder = Path(helpdesk.__file__).parent
+    with subprocess.Popen([sys.executable, "-c", dedent(code)], env=environment, cwd=folder, **pipes) as worker:
+        assert worker.stdout
+        assert worker.stdout.readline() == b"running\n"
+        worker.terminate()
+        for shard in range(SHARDS):
+            with client.lease(f"shard/{shard}", timeout=PATIENCE):
+                assert worker.poll() is None
+        worker.communicate(b"\n", PATIENCE)
+    assert worker.returncode == 0
+    assert list(client.keys("worker/")) == []
+    assert list(db.keys("job/")) == []
 
 
 def test_under_gunicorn(pairdb_cluster: Cluster, client: Client, tmp_path: Path) -> None:

@@ -3,7 +3,9 @@
 import asyncio
 import os
 import subprocess
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any
 
@@ -157,6 +159,44 @@ def test_slow_and_frozen_tenants_hold_up_no_other(pairdb_cluster: Cluster) -> No
                 released.set()
 
     play(pairdb_cluster, scenario)
+
+
+def test_hung_threads_hold_up_only_their_own_tenant(pairdb_cluster: Cluster) -> None:
+    began: list[str] = []
+    released = threading.Event()
+
+    def send(job: Job) -> None:
+        began.append(job.tenant)
+        if job.tenant == "slow":
+            released.wait()
+
+    async def scenario(client: AsyncClient) -> None:
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(PER_TENANT))
+        abandoned = asyncio.Queue[Job]()
+
+        async def do(job: Job) -> None:
+            sending = asyncio.create_task(asyncio.to_thread(send, job))
+            if job.tenant == "slow" and not released.is_set():
+                await abandoned.put(job)
+                await asyncio.wait([sending], timeout=0.01)
+                raise TimeoutError  # Unlike a short timeout of the worker, this cannot strike the other tenant.
+            await sending
+
+        slow = await new_tenant(client, "slow", *["hangs"] * PER_TENANT)
+        async with working(client, do):
+            try:
+                for _ in range(PER_TENANT):
+                    await abandoned.get()
+                acme = await new_tenant(client, "acme", *["works"] * 3 * PER_TENANT)
+                await until_jobs(acme, 0)
+                assert abandoned.empty()
+            finally:
+                released.set()
+            await until_jobs(slow, 0)
+        assert await bodies(slow, "failed/") == []
+
+    play(pairdb_cluster, scenario)
+    assert began.count("acme") == 3 * PER_TENANT
 
 
 def test_a_job_is_not_written_into_a_successor(pairdb_cluster: Cluster) -> None:

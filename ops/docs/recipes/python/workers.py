@@ -4,11 +4,15 @@ import asyncio
 import heapq
 import logging
 import random
+import threading
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import aclosing
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from typing import Any, TypeVar
 from uuid import uuid4
 
 from pairdb import AsyncClient, AsyncTransaction, ConditionNotMet, Delete, Entry, IfVersion, Put, Transaction
@@ -17,6 +21,8 @@ SHARDS = 8  # The most workers that can share the tenants.
 PER_WORKER = 200  # The most jobs that run at once in one worker.
 PER_TENANT = 10  # The most jobs of one tenant among them.
 log = logging.getLogger(__name__)
+T = TypeVar("T")
+job_threads: ContextVar[list[threading.Thread]] = ContextVar("job_threads")  # What the current attempt has started.
 
 
 def add_job(tx: Transaction | AsyncTransaction, body: str, delay: float = 0) -> None:
@@ -32,6 +38,25 @@ class Job:
     body: str
     due: float  # In Unix seconds.
     attempts: int  # How many attempts have begun.
+
+
+class ThreadPerCall(ThreadPoolExecutor):
+    """Serves asyncio.to_thread. In a pool, a job's timeout would run out behind the hung calls of another tenant."""
+
+    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        result: Future[T] = Future()
+        result.set_running_or_notify_cancel()
+
+        def call() -> None:
+            try:
+                result.set_result(function(*args, **kwargs))
+            except BaseException as error:
+                result.set_exception(error)
+
+        thread = threading.Thread(target=call, daemon=True)  # A hung call must not keep the process from ending.
+        thread.start()
+        job_threads.get([]).append(thread)
+        return result
 
 
 class Worker:
@@ -53,9 +78,11 @@ class Worker:
         self.attempts, self.timeout, self.backoff = attempts, timeout, backoff
         self.waiting: dict[int, dict[str, dict[str, Job]]] = {}  # By shard, tenant and key.
         self.running: dict[asyncio.Task[None], str] = {}  # The tenant of each attempt.
+        self.hung: dict[threading.Thread, str] = {}  # The tenant of each thread that has outlived its attempt.
 
     async def run(self) -> None:
         """Work until cancelled, and then wait for the running jobs."""
+        asyncio.get_running_loop().set_default_executor(ThreadPerCall())
         sharing = asyncio.create_task(self._share_shards())
         try:
             while True:
@@ -87,7 +114,8 @@ class Worker:
         finally:
             for task in following.values():
                 task.cancel()
-            await asyncio.gather(*following.values(), return_exceptions=True)
+            # Without the deletion, the others would take the shards only when the announcement expires.
+            await asyncio.gather(self.client.delete(me), *following.values(), return_exceptions=True)
 
     async def _follow(self, shard: int) -> None:
         """Wait for the lease of a shard, and keep a copy of its tenants' jobs."""
@@ -122,7 +150,8 @@ class Worker:
 
     def _start_due_jobs(self) -> None:
         now = time.time()
-        busy = Counter(self.running.values())
+        self.hung = {thread: tenant for thread, tenant in self.hung.items() if thread.is_alive()}
+        busy = Counter([*self.running.values(), *self.hung.values()])
         tenants = [item for shard in self.waiting.values() for item in shard.items()]
         random.shuffle(tenants)  # In a fixed order, the first tenants could take all the room for ever.
         for tenant, jobs in tenants:
@@ -135,6 +164,8 @@ class Worker:
                 task.add_done_callback(self.running.pop)
 
     async def _start(self, job: Job, jobs: dict[str, Job]) -> None:
+        threads: list[threading.Thread] = []
+        job_threads.set(threads)
         try:
             await self._attempt(job)
         except ConditionNotMet:
@@ -145,6 +176,8 @@ class Worker:
             resume = time.time() + self.backoff
             for other in jobs.values():
                 other.due = max(other.due, resume)
+        finally:  # A timeout cannot end a thread. If its place were free, one tenant could start threads without end.
+            self.hung.update(dict.fromkeys(threads, job.tenant))
 
     async def _attempt(self, job: Job) -> None:
         """Claim, do and delete a job. Each write requires the job's version, so none needs an idempotency key."""
