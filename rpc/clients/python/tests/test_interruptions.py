@@ -173,6 +173,23 @@ def test_time_limit_ends_a_transaction_with_a_conflict(blocking: Client) -> None
     assert blocking.get("order") is None
 
 
+def test_base_exception_ends_a_transaction_with_a_conflict(blocking: Client) -> None:
+    class TooSlow(BaseException):
+        pass
+
+    limits = [TooSlow()]
+
+    def order(tx: Transaction) -> None:
+        tx.get("stock")
+        tx.get("price")
+        if limits:
+            blocking.increment("stock")
+            raise limits.pop()
+
+    with pytest.raises(TooSlow):
+        blocking.transact(order)
+
+
 def test_time_limit_ends_a_handshake(serve: Serve) -> None:
     caller = threading.get_ident()
     limits = [signal.SIGUSR1]
