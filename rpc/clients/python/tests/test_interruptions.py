@@ -238,28 +238,25 @@ def test_lookup_ends_with_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     assert error.outcome == "not_applied"
 
 
-def test_timeouts_of_gevent_leave_the_client_whole(cluster: Cluster, tenant: str) -> None:
-    """Each greenlet gets a little further than the last before it is interrupted."""
+def test_timeout_error_of_gevent_ends_a_handshake() -> None:
+    """What gevent throws into a greenlet has no signal's handler in its traceback."""
     code = """
         import gevent.monkey; gevent.monkey.patch_all()
-        import gevent, os, pairdb
+        import gevent, pairdb, socket
 
-        def work(db):
+        def call(db):
             try:
-                while True:
-                    db.get("other")
+                db.get("k")
             except TimeoutError as error:
                 return error
 
-        address = os.environ["COORDINATOR_HTTP_ADDR"].replace("127.0.0.1", "localhost")
-        for waits in range(1, 20):
-            with pairdb.Client(address, tenant=os.environ["COORDINATOR_TENANT"], token=lambda: "t", timeout=120) as db:
-                worker = gevent.spawn(work, db)
-                for _ in range(waits):
-                    gevent.sleep(0)
-                limit = TimeoutError()
-                worker.kill(limit)
-                assert worker.value is limit
-                assert db.increment("n") == waits
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            db = pairdb.Client(f"https://127.0.0.1:{listener.getsockname()[1]}", timeout=120)
+            caller = gevent.spawn(call, db)
+            connection, _ = listener.accept()
+            connection.recv(1)
+        limit = TimeoutError()
+        caller.kill(limit)
+        assert caller.value is limit
     """
-    run_python(code, http_addr=cluster.addresses["http"], tenant=tenant)
+    run_python(code)

@@ -202,6 +202,9 @@ class BlockingDriver:
 def _look_up(address: Address, due: float) -> list[Endpoint]:
     """Return where a connection can go. The lookup of a name has no timeout, so it runs in another thread."""
     host = address.ip or address.host
+    if is_ip(host) and "%" not in host:  # Only a lookup finds the interface of a link-local address.
+        return [(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, address.port))]
+
     endpoints: list[Endpoint] = []
     failure: OSError = TimeoutError("the lookup of the host has timed out")
     ended = _Event()
@@ -216,8 +219,6 @@ def _look_up(address: Address, due: float) -> list[Endpoint]:
             failure = error
         ended.set()
 
-    if is_ip(host) and "%" not in host:  # Only a lookup finds the interface of a link-local address.
-        return [(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, address.port))]
     try:
         _thread.start_new_thread(main, ())
     except RuntimeError as error:  # An interpreter that is exiting starts no thread.

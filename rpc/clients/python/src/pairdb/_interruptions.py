@@ -5,7 +5,7 @@ An interruption ends its call, and leaves the client whole. So the blocking clie
 - No call holds a lock or a permit that other calls need. That rules out the Semaphore, Condition and Event of the
   module threading, which hold a lock during Python code, and Thread.start, which waits for such an Event.
 - A cleanup that others depend on stands in two nested `finally` clauses, because an interruption can skip one.
-- An `except` clause for a built-in class begins with `raise_if_interruption`, because a handler may raise any class.
+- An `except` clause for a built-in class lets an interruption pass, because a handler may raise any class.
 """
 
 import inspect
