@@ -4,7 +4,7 @@ import https from "node:https";
 import { isIP, type LookupFunction } from "node:net";
 import { setImmediate } from "node:timers";
 import type { Coordinator } from "./coordinator.js";
-import { invalid } from "./errors.js";
+import { invalid, PairDBError } from "./errors.js";
 import { type Envelope, headersOf, type Incoming, type Message, type Reply, replyOf, targetOf } from "./http.js";
 import { Instant } from "./instant.js";
 import type { ClientOptions } from "./options.js";
@@ -84,9 +84,17 @@ export class Connections {
     const options = { method, headers, agent, ...(ip && { ip, lookup: resolveTo(ip) }) };
     return new Promise((resolve, reject) => {
       const request = library.request(url, options, (chunks) => {
+        // Unlike fetch, node:http decodes nothing, so compressed content would pass for a value.
+        const coding = chunks.headers["content-encoding"]?.toLowerCase() || "identity";
+        if (coding !== "identity" && chunks.statusCode! < 300) {
+          const message = `a proxy has encoded the response as "${coding}", want no compression`;
+          request.destroy();
+          return reject(new PairDBError("UNEXPECTED_RESPONSE", message, { outcome: "in_doubt" }));
+        }
         resolve({ status: chunks.statusCode!, header: (name) => chunks.headers[name]?.toString(), chunks });
         chunks.on("end", unsubscribe); // The connection then serves other requests.
       });
+      request.setHeader("Accept-Encoding", "identity"); // Without this header, a proxy may choose any coding.
       if (body && method === "DELETE") request.setHeader("Content-Length", body.length); // Node would leave it out.
       request.on("error", reject).end(body);
       const unsubscribe = scope.onAbort(() => request.destroy());

@@ -3,6 +3,7 @@ import { getEventListeners } from "node:events";
 import { createServer } from "node:http";
 import { Socket } from "node:net";
 import test from "node:test";
+import { gzipSync } from "node:zlib";
 import { MAX_GATHERED } from "../src/gather.js";
 import { Scope } from "../src/scope.js";
 import { clocks, cluster, DEAD, Link, listen, proxied, until } from "./support.js";
@@ -92,6 +93,18 @@ test("a proxy's page is no result, and its redirect is not followed", async (t) 
     ]);
   }
   assert.equal(await db.get("k"), undefined);
+});
+
+test("a response that a proxy has compressed unasked is no value", async (t) => {
+  await db.put("k", "value");
+  const proxy = createServer(async (request, response) => {
+    const original = await fetch(`http://${http}${request.url}`);
+    const content = gzipSync(await original.arrayBuffer());
+    const headers = { ...Object.fromEntries(original.headers), "content-length": content.length };
+    response.writeHead(original.status, { ...headers, "content-encoding": "gzip" }).end(content);
+  });
+  const client = cluster.connect({ addresses: await listen(t, proxy) });
+  await assert.rejects(client.get("k"), { reason: "UNEXPECTED_RESPONSE", message: /compression/ });
 });
 
 test("calls avoid a dead and a silent coordinator", async (t) => {
