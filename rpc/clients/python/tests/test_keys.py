@@ -255,5 +255,6 @@ def test_enums_count_by_their_values(db: Client) -> None:
 
 
 def test_ended_transaction_refuses_changes(blocking: Client) -> None:
-    with pytest.raises(pairdb.InvalidRequest, match="has returned"):
+    with pytest.raises(pairdb.InvalidRequest, match="has returned") as raised:
         blocking.transact(lambda tx: tx).put("k", "v")
+    assert raised.value.outcome is None

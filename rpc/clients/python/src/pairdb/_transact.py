@@ -159,7 +159,9 @@ class AsyncTransaction:
 
     def _change(self, step: Put | Delete | Increment, entry: Entry | None) -> None:
         if self._ended:
-            raise InvalidRequest("the function of the transaction has returned, so the change would be lost")
+            error = InvalidRequest("the function of the transaction has returned, so the change would be lost")
+            error.outcome = None  # The transaction may have committed by now.
+            raise error
         self._steps.append(step)
         self._changed[step.key] = entry
         if isinstance(step, Increment):
