@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 from conftest import Relay, Serve, eventually, failure, run_python, silent
+from propcache import cached_property
 
 import pairdb
 from pairdb import Client, Transaction
@@ -173,6 +174,26 @@ def test_time_limit_ends_a_transaction_with_a_conflict(blocking: Client) -> None
     assert blocking.get("order") is None
 
 
+def test_time_limit_in_compiled_code_ends_a_transaction(blocking: Client) -> None:
+    """Cython, which psycopg and lxml use too, puts its own frames between the interrupted one and the handler's."""
+    limits = [signal.SIGUSR1]
+
+    class Limit(int):
+        strike = cached_property(partial(signal.pthread_kill, threading.get_ident()))
+
+    def order(tx: Transaction) -> None:
+        tx.get("stock")
+        tx.get("price")
+        if limits:
+            blocking.increment("stock")
+            assert Limit(limits.pop()).strike
+        tx.put("order", 1)
+
+    with pytest.raises(TimeLimit):
+        blocking.transact(order)
+    assert blocking.get("order") is None
+
+
 def test_base_exception_ends_a_transaction_with_a_conflict(blocking: Client) -> None:
     class TooSlow(BaseException):
         pass
@@ -220,6 +241,34 @@ def test_time_limit_ends_a_call_during_a_cleanup(blocking: Client, monkeypatch: 
     except LookupError:
         with pytest.raises(InterruptedError):
             blocking.get("k")
+
+
+def test_time_limit_ends_a_transaction_during_a_cleanup(blocking: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    runs = count()
+    limits: list[int] = []
+    on_header = pairdb._connection._Reader.on_header
+
+    def interrupted(*arguments: Any) -> None:
+        if limits:
+            signal.raise_signal(limits.pop())
+        on_header(*arguments)
+
+    def order(tx: Transaction) -> None:
+        tx.get("stock")
+        tx.get("price")
+        if next(runs) == 0:
+            blocking.increment("stock")
+            limits.append(signal.SIGUSR1)
+        tx.get("discount")
+        tx.put("order", 1)
+
+    monkeypatch.setattr("pairdb._connection._Reader.on_header", interrupted)
+    try:
+        raise LookupError
+    except LookupError:
+        with pytest.raises(InterruptedError):
+            blocking.transact(order)
+    assert blocking.get("order") is None
 
 
 def test_lookup_ends_with_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:

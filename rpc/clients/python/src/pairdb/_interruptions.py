@@ -9,15 +9,18 @@ An interruption ends its call, and leaves the client whole. So the blocking clie
 """
 
 import inspect
-from itertools import pairwise
 from traceback import walk_tb
 from types import FrameType
 
 
 def is_interruption(error: BaseException) -> bool:
     """Report whether an exception stems from a signal's handler, which gets the interrupted frame as an argument."""
-    frames = [frame for frame, _ in walk_tb(error.__traceback__)]
-    return any(argument is caller for caller, callee in pairwise(frames) for argument in _arguments(callee))
+    if isinstance(error, InterruptedError) and error.errno is None:  # It stands for one that the HTTP parser has lost.
+        return True
+
+    # Cython adds frames of its own to a traceback, so the interrupted frame need not come just before the handler's.
+    frames = [frame for frame, _ in walk_tb(error.__traceback__) if frame.f_back]
+    return any(argument is frame.f_back for frame in frames for argument in _arguments(frame))
 
 
 def raise_if_interruption(error: BaseException) -> None:
