@@ -100,7 +100,7 @@ func TestRowsOfPostgresArriveUnchanged(t *testing.T) {
 		guideStep{commands: "coordinator get -tenant customer-8 last-ticket", want: "9223372036854775807"},
 
 		selectRows(withZone),
-		guideStep{commands: copyTable},
+		guideStep{commands: copyTable, want: "warning: ROWS has the column 'created' again…"},
 		countMatches("customer-8", `created="2026-05-01T01:59:59.5+02:00"`, "1"))
 }
 
@@ -233,6 +233,15 @@ func TestImportWithTheAdvisedConversionsAnswersLikePostgres(t *testing.T) {
 		steps = append(steps, countMatches("customer-1", condition, "1"))
 	}
 	importTable(t, steps...)
+}
+
+func TestImportWarnsOfAColumnThatAnotherOneHides(t *testing.T) {
+	t.Parallel()
+	importTable(t,
+		selectRows("SELECT 1 AS customer_id, 2 AS id, 'open' AS status, 'active' AS status"),
+		guideStep{
+			commands: copyTable, want: "warning: ROWS has the column 'status' again, so only the later one is copied",
+		})
 }
 
 func TestImportTakesColumnNamesLiterally(t *testing.T) {
