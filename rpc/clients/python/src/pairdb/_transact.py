@@ -159,7 +159,7 @@ class AsyncTransaction:
 
     def _change(self, step: Put | Delete | Increment, entry: Entry | None) -> None:
         if self._ended:
-            error = InvalidRequest("the function of the transaction has returned, so the change would be lost")
+            error: PairDBError = InvalidRequest("the transaction's function has returned, so the change would be lost")
             error.outcome = None  # The transaction may have committed by now.
             raise error
         self._steps.append(step)
