@@ -12,10 +12,10 @@ export GOFLAGS := $(SETTINGS) $(filter-out $(SETTINGS),$(shell $(GO) env GOFLAGS
 TEST    = $(GO) test -vet=off
 PROGRAM = PAIRDB_TEST_PROGRAM="$(CURDIR)/coordinator"
 PLANTED = ops/test/support/mutant/go.sh test -vet=off
-# By default, the race detector makes each test program sleep for a second before it exits. It leaves out SQLite, which
-# is translated from C, and has its own locks.
-RACE_TEST = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(TEST) -race -gcflags='modernc.org/...=-dwarf=false -race=false' \
-	-timeout $(or $(RACETIME),30m)
+# By default, the race detector makes each test program sleep for a second before it exits. It also checks each
+# conversion of a pointer, which SQLite, being translated from C, has in nearly every line.
+RACE_TEST = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(TEST) -race -timeout $(or $(RACETIME),30m) \
+	-gcflags='modernc.org/...=-dwarf=false -d=checkptr=0'
 # With -short, the tests that call tier.Long are left to CI.
 QUICK_TIER = -timeout 20m $(if $(LONG),,-short)
 
