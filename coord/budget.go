@@ -29,7 +29,7 @@ type Budget struct {
 	// AwaitCPUSlot waits for the right to use a core.
 	// Spend calls it once, when the TransactionFunc's work exceeds CheapBytes.
 	AwaitCPUSlot func() error
-	// Reread sums up the sizes of the values that Draft.Get has returned for keys which were read or changed before.
+	// Reread sums up the bytes of SpendAgain, such as the values that Draft.Get has returned more than once.
 	Reread int
 
 	spent int
@@ -57,4 +57,13 @@ func (b *Budget) Spend(bytes int) error {
 		b.err = fmt.Errorf("%w: want steps that compute for at most %v", ErrTransactionLimit, MaxWorkTime)
 	}
 	return b.err
+}
+
+// SpendAgain is Spend for bytes that the function has processed before. The engine charges the tenant only for the
+// first reading of a value, so these bytes also count in Reread.
+func (b *Budget) SpendAgain(bytes int) error {
+	if b != nil {
+		b.Reread += bytes
+	}
+	return b.Spend(bytes)
 }

@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"slices"
@@ -153,10 +154,11 @@ func (d *Draft) key(name string) *draftKey {
 func (d *Draft) Get(name string) State {
 	_, again := d.keys[name]
 	found := d.key(name).state
-	if again && d.budget != nil {
-		d.budget.Reread += len(found.Value)
+	spend := d.budget.Spend
+	if again {
+		spend = d.budget.SpendAgain
 	}
-	if d.budget.Spend(stepBytes+len(found.Value)) != nil {
+	if cmp.Or(d.budget.Spend(stepBytes), spend(len(found.Value))) != nil {
 		return State{}
 	}
 	return found

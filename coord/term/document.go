@@ -25,8 +25,8 @@ func IsArray(field string) bool { return strings.HasSuffix(field, elementsSuffix
 
 func pathOf(field string) string { return strings.TrimSuffix(field, elementsSuffix) }
 
-// checkField returns a coord.ErrInvalidRequest for a malformed field. where says where it was found.
-func checkField(where, field string) error {
+// CheckField returns a coord.ErrInvalidRequest for a malformed field. where says where it was found.
+func CheckField(where, field string) error {
 	path := pathOf(field)
 	reserved := func(r rune) bool { return r == '[' || r == ']' || r == utf8.RuneError || unicode.IsControl(r) }
 	hasEmptyName := strings.Contains("."+path+".", "..")
@@ -94,7 +94,7 @@ func (d *Document) readObject(parent string) error {
 		if err != nil {
 			return err
 		}
-		if err := d.readMember(parent, unquote(name)); err != nil {
+		if err := d.readMember(parent, Unquote(name)); err != nil {
 			return err
 		}
 	}
@@ -142,6 +142,9 @@ func (d *Document) valueOf(field string) jsontext.Value {
 	path := pathOf(field)
 	return d.members[slices.IndexFunc(d.members, func(m member) bool { return m.path == path })].value
 }
+
+// Size returns the bytes of a field's value, which a condition on it reads.
+func (d *Document) Size(field string) int { return len(d.valueOf(field)) }
 
 // Join returns the terms of some fields, one after the other. No field may stand for elements.
 func (d *Document) Join(fields []string) string {

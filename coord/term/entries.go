@@ -128,7 +128,7 @@ func checkFields(where string, fields []string) error {
 		return invalid("%s has %d fields, want at most %d", where, len(fields), coord.MaxIndexFields)
 	}
 	for i, field := range fields {
-		if err := checkField(where, field); err != nil {
+		if err := CheckField(where, field); err != nil {
 			return err
 		}
 		if slices.Contains(fields[:i], field) {

@@ -48,12 +48,15 @@ func (f Filter) Fields() (fields []string) {
 // Matches reports whether a document meets all conditions.
 func (f Filter) Matches(d *Document) bool {
 	for i := range f {
-		if f[i].finds(d) == f[i].IsNegation() {
+		if !f[i].Holds(d) {
 			return false
 		}
 	}
 	return true
 }
+
+// Holds reports whether a document meets the condition.
+func (c *Condition) Holds(d *Document) bool { return c.finds(d) != c.IsNegation() }
 
 // finds reports whether the document's field has one of c.Terms.
 func (c *Condition) finds(d *Document) bool {
@@ -125,8 +128,8 @@ func (p *filterParser) items() iter.Seq[int] {
 
 // readField reads a field with its conditions.
 func (p *filterParser) readField() error {
-	field := string(unquote(p.next()))
-	if err := checkField("where", field); err != nil {
+	field := string(Unquote(p.next()))
+	if err := CheckField("where", field); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(p.filter, func(c Condition) bool { return c.Field == field }) {
@@ -139,7 +142,7 @@ func (p *filterParser) readField() error {
 
 	earlier := len(p.filter)
 	for range p.items() {
-		operator := string(unquote(p.next()))
+		operator := string(Unquote(p.next()))
 		if slices.ContainsFunc(p.filter[earlier:], func(c Condition) bool { return c.Operator == operator }) {
 			return invalid(`where: the field %q has %q twice, want it once, or {"in": [1, 2]}`, field, operator)
 		}
@@ -201,7 +204,7 @@ func equalTo(value jsontext.Value) ([]coord.Interval, error) {
 		return []coord.Interval{WithPrefix(string(term))}, nil
 	case value.Kind() == '0':
 		return nil, fmt.Errorf("has an outsized number, want at most %d digits and an exponent within ±%d",
-			maxDigits, maxExponent)
+			MaxDigits, MaxExponent)
 	}
 	return nil, errors.New(`compares with an object or array, want a single value, ` +
 		`as in {"address.city": "Oslo"}, {"tags[]": "go"} or {"status": {"in": ["open", "paid"]}}`)
@@ -216,7 +219,7 @@ func boundedBy(operator string, value jsontext.Value) ([]coord.Interval, error) 
 		return nil, err
 	}
 	if value.Kind() == '"' {
-		text := unquote(value)
+		text := Unquote(value)
 		if len(text) > maxTextBytes {
 			return nil, errLongBound
 		}
@@ -246,7 +249,7 @@ func startingWith(value jsontext.Value) ([]coord.Interval, error) {
 	if value.Kind() != '"' {
 		return nil, errors.New(`has no text, want one as in {"starts_with": "Jo"}`)
 	}
-	text := unquote(value)
+	text := Unquote(value)
 	if len(text) > maxTextBytes {
 		return nil, errLongBound
 	}

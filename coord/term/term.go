@@ -46,7 +46,7 @@ func appendTerm(dst []byte, value jsontext.Value) []byte {
 	case '0':
 		return appendNumber(dst, value)
 	case '"':
-		return appendText(dst, inUTC(unquote(value)))
+		return appendText(dst, inUTC(Unquote(value)))
 	case '{', '[':
 		return append(dst, typeOther)
 	}
@@ -55,9 +55,12 @@ func appendTerm(dst []byte, value jsontext.Value) []byte {
 
 // A number with more significant digits, or a larger exponent in scientific notation, has typeOther.
 const (
-	maxDigits   = 100
-	maxExponent = 999
+	MaxDigits   = 100
+	MaxExponent = 999
 )
+
+// IsOutsized reports whether a valid JSON number is beyond MaxDigits or MaxExponent, and so cannot be compared.
+func IsOutsized(number []byte) bool { return appendNumber(make([]byte, 0, 64), number)[0] == typeOther }
 
 // The second byte of a number's term is its sign.
 const (
@@ -68,7 +71,7 @@ const (
 
 // appendNumber appends the exact term of a JSON number:
 //
-//	type | sign | exponent + maxExponent (2 bytes) | significant digits | NUL
+//	type | sign | exponent + MaxExponent (2 bytes) | significant digits | NUL
 //
 // In a negative number, all bits after the sign are inverted.
 func appendNumber(dst, number []byte) []byte {
@@ -88,13 +91,13 @@ func appendNumber(dst, number []byte) []byte {
 	switch {
 	case len(digits) == 0:
 		return append(dst, typeNumber, zero)
-	case len(digits) > maxDigits || max(exponent, -exponent) > maxExponent:
+	case len(digits) > MaxDigits || max(exponent, -exponent) > MaxExponent:
 		return append(dst, typeOther)
 	}
 
 	dst = append(dst, typeNumber, positive)
 	magnitude := len(dst)
-	dst = binary.BigEndian.AppendUint16(dst, uint16(exponent+maxExponent))
+	dst = binary.BigEndian.AppendUint16(dst, uint16(exponent+MaxExponent))
 	dst = append(append(dst, digits...), 0)
 	if isNegative {
 		dst[magnitude-1] = negative
@@ -139,8 +142,8 @@ func appendBeginning(dst, text []byte) []byte {
 	return dst
 }
 
-// unquote returns the text of a JSON string. The result may share its memory.
-func unquote(quoted []byte) []byte {
+// Unquote returns the text of a JSON string. The result may share its memory.
+func Unquote(quoted []byte) []byte {
 	if bytes.IndexByte(quoted, '\\') < 0 && utf8.Valid(quoted) {
 		return quoted[1 : len(quoted)-1]
 	}

@@ -43,6 +43,7 @@ const (
 	Step_KIND_INCREMENT    Step_Kind = 4
 	Step_KIND_READ_RANGE   Step_Kind = 5
 	Step_KIND_DELETE_RANGE Step_Kind = 6 // The range needs a prefix, a start or an end.
+	Step_KIND_PATCH        Step_Kind = 7 // changes some fields of the JSON object that the key holds
 )
 
 // Enum value maps for Step_Kind.
@@ -55,6 +56,7 @@ var (
 		4: "KIND_INCREMENT",
 		5: "KIND_READ_RANGE",
 		6: "KIND_DELETE_RANGE",
+		7: "KIND_PATCH",
 	}
 	Step_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":  0,
@@ -64,6 +66,7 @@ var (
 		"KIND_INCREMENT":    4,
 		"KIND_READ_RANGE":   5,
 		"KIND_DELETE_RANGE": 6,
+		"KIND_PATCH":        7,
 	}
 )
 
@@ -1710,6 +1713,9 @@ type Step struct {
 	Initial       int64     `protobuf:"varint,10,opt,name=initial,proto3" json:"initial,omitempty"`
 	Range         *KeyRange `protobuf:"bytes,11,opt,name=range,proto3" json:"range,omitempty"`                                       // instead of key, for KIND_READ_RANGE and KIND_DELETE_RANGE
 	IncludeValues bool      `protobuf:"varint,12,opt,name=include_values,json=includeValues,proto3" json:"include_values,omitempty"` // of KIND_READ_RANGE
+	// Of KIND_PATCH: a JSON object with 1 to 64 edits, and optionally conditions as in QueryKeysRequest:
+	// {"where": {"left": {">": 0}}, "add": {"left": -1}, "set": {"a.b": 1}, "append": {"tags": "x"}, "remove": ["note"]}
+	Patch         string `protobuf:"bytes,13,opt,name=patch,proto3" json:"patch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1828,6 +1834,13 @@ func (x *Step) GetIncludeValues() bool {
 	return false
 }
 
+func (x *Step) GetPatch() string {
+	if x != nil {
+		return x.Patch
+	}
+	return ""
+}
+
 type TransactResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Success       bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
@@ -1931,15 +1944,16 @@ func (x *TransactResponse) GetPartitionBy() string {
 // StepResult is empty for a write or delete.
 type StepResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Absent        bool                   `protobuf:"varint,1,opt,name=absent,proto3" json:"absent,omitempty"`                                 // of a read
-	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`                                    // of a read; of an increment, the number as text
-	ValueOmitted  bool                   `protobuf:"varint,3,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // the response is full: 4 MiB, or 64 KiB of values with an idempotency key
-	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`                                // of a read; empty if an earlier step has changed the key or the range
-	ExpiresAtMs   int64                  `protobuf:"varint,5,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`  // Unix milliseconds; 0: never
-	Type          string                 `protobuf:"bytes,6,opt,name=type,proto3" json:"type,omitempty"`                                      // as in ReadKeyValueResponse
-	Entries       []*RangeEntry          `protobuf:"bytes,7,rep,name=entries,proto3" json:"entries,omitempty"`                                // of KIND_READ_RANGE, in the range's order
-	Deleted       int32                  `protobuf:"varint,8,opt,name=deleted,proto3" json:"deleted,omitempty"`                               // the number of keys that KIND_DELETE_RANGE has deleted
-	LastKey       string                 `protobuf:"bytes,9,opt,name=last_key,json=lastKey,proto3" json:"last_key,omitempty"`                 // the last key that a range's step has read or deleted
+	Absent        bool                   `protobuf:"varint,1,opt,name=absent,proto3" json:"absent,omitempty"`                                                                       // of a read
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`                                                                          // of a read; of an increment, the number as text
+	ValueOmitted  bool                   `protobuf:"varint,3,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"`                                       // the response is full: 4 MiB, or 64 KiB of values with an idempotency key
+	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`                                                                      // of a read; empty if an earlier step has changed the key or the range
+	ExpiresAtMs   int64                  `protobuf:"varint,5,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`                                        // Unix milliseconds; 0: never
+	Type          string                 `protobuf:"bytes,6,opt,name=type,proto3" json:"type,omitempty"`                                                                            // as in ReadKeyValueResponse
+	Entries       []*RangeEntry          `protobuf:"bytes,7,rep,name=entries,proto3" json:"entries,omitempty"`                                                                      // of KIND_READ_RANGE, in the range's order
+	Deleted       int32                  `protobuf:"varint,8,opt,name=deleted,proto3" json:"deleted,omitempty"`                                                                     // the number of keys that KIND_DELETE_RANGE has deleted
+	LastKey       string                 `protobuf:"bytes,9,opt,name=last_key,json=lastKey,proto3" json:"last_key,omitempty"`                                                       // the last key that a range's step has read or deleted
+	Sums          map[string]string      `protobuf:"bytes,10,rep,name=sums,proto3" json:"sums,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of KIND_PATCH: the new number in each field of "add", as an exact decimal
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2035,6 +2049,13 @@ func (x *StepResult) GetLastKey() string {
 		return x.LastKey
 	}
 	return ""
+}
+
+func (x *StepResult) GetSums() map[string]string {
+	if x != nil {
+		return x.Sums
+	}
+	return nil
 }
 
 // AcquireLeaseRequest fails with LEASE_HELD if the lease has another holder. The error
@@ -12242,7 +12263,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\rvalue_omitted\x18\x03 \x01(\bR\fvalueOmitted\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\"\n" +
 	"\rexpires_at_ms\x18\x05 \x01(\x03R\vexpiresAtMs\x12\x12\n" +
-	"\x04type\x18\x06 \x01(\tR\x04type\"\x9f\x04\n" +
+	"\x04type\x18\x06 \x01(\tR\x04type\"\xc5\x04\n" +
 	"\x04Step\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2 .pairdb.coordinator.v1.Step.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x14\n" +
@@ -12257,7 +12278,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\ainitial\x18\n" +
 	" \x01(\x03R\ainitial\x125\n" +
 	"\x05range\x18\v \x01(\v2\x1f.pairdb.coordinator.v1.KeyRangeR\x05range\x12%\n" +
-	"\x0einclude_values\x18\f \x01(\bR\rincludeValues\"\x8c\x01\n" +
+	"\x0einclude_values\x18\f \x01(\bR\rincludeValues\x12\x14\n" +
+	"\x05patch\x18\r \x01(\tR\x05patch\"\x9c\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -12266,7 +12288,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\tKIND_READ\x10\x03\x12\x12\n" +
 	"\x0eKIND_INCREMENT\x10\x04\x12\x13\n" +
 	"\x0fKIND_READ_RANGE\x10\x05\x12\x15\n" +
-	"\x11KIND_DELETE_RANGE\x10\x06B\x06\n" +
+	"\x11KIND_DELETE_RANGE\x10\x06\x12\x0e\n" +
+	"\n" +
+	"KIND_PATCH\x10\aB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\x90\x02\n" +
 	"\x10TransactResponse\x12\x18\n" +
@@ -12277,7 +12301,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\atime_ms\x18\x05 \x01(\x03R\x06timeMs\x12\x16\n" +
 	"\x06follow\x18\x06 \x01(\tR\x06follow\x12\x14\n" +
 	"\x05group\x18\a \x01(\tR\x05group\x12!\n" +
-	"\fpartition_by\x18\b \x01(\tR\vpartitionBy\"\xa3\x02\n" +
+	"\fpartition_by\x18\b \x01(\tR\vpartitionBy\"\x9d\x03\n" +
 	"\n" +
 	"StepResult\x12\x16\n" +
 	"\x06absent\x18\x01 \x01(\bR\x06absent\x12\x14\n" +
@@ -12288,7 +12312,12 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04type\x18\x06 \x01(\tR\x04type\x12;\n" +
 	"\aentries\x18\a \x03(\v2!.pairdb.coordinator.v1.RangeEntryR\aentries\x12\x18\n" +
 	"\adeleted\x18\b \x01(\x05R\adeleted\x12\x19\n" +
-	"\blast_key\x18\t \x01(\tR\alastKey\"\xc9\x01\n" +
+	"\blast_key\x18\t \x01(\tR\alastKey\x12?\n" +
+	"\x04sums\x18\n" +
+	" \x03(\v2+.pairdb.coordinator.v1.StepResult.SumsEntryR\x04sums\x1a7\n" +
+	"\tSumsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc9\x01\n" +
 	"\x13AcquireLeaseRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -13226,7 +13255,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 159)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 160)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
@@ -13389,7 +13418,8 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*UndoChangesRequest)(nil),              // 158: pairdb.coordinator.v1.UndoChangesRequest
 	(*UndoContent)(nil),                     // 159: pairdb.coordinator.v1.UndoContent
 	(*UndoChangesResponse)(nil),             // 160: pairdb.coordinator.v1.UndoChangesResponse
-	nil,                                     // 161: pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
+	nil,                                     // 161: pairdb.coordinator.v1.StepResult.SumsEntry
+	nil,                                     // 162: pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	3,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -13406,200 +13436,201 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	17,  // 11: pairdb.coordinator.v1.Step.range:type_name -> pairdb.coordinator.v1.KeyRange
 	21,  // 12: pairdb.coordinator.v1.TransactResponse.results:type_name -> pairdb.coordinator.v1.StepResult
 	18,  // 13: pairdb.coordinator.v1.StepResult.entries:type_name -> pairdb.coordinator.v1.RangeEntry
-	28,  // 14: pairdb.coordinator.v1.ListLeasesResponse.leases:type_name -> pairdb.coordinator.v1.HeldLease
-	28,  // 15: pairdb.coordinator.v1.GetLeaseResponse.lease:type_name -> pairdb.coordinator.v1.HeldLease
-	6,   // 16: pairdb.coordinator.v1.OperationStatus.current:type_name -> pairdb.coordinator.v1.CurrentValue
-	33,  // 17: pairdb.coordinator.v1.PipelineRequest.operations:type_name -> pairdb.coordinator.v1.PipelineOperation
-	1,   // 18: pairdb.coordinator.v1.PipelineOperation.kind:type_name -> pairdb.coordinator.v1.PipelineOperation.Kind
-	5,   // 19: pairdb.coordinator.v1.PipelineOperation.condition:type_name -> pairdb.coordinator.v1.Condition
-	43,  // 20: pairdb.coordinator.v1.PipelineOperation.list:type_name -> pairdb.coordinator.v1.ListKeysRequest
-	46,  // 21: pairdb.coordinator.v1.PipelineOperation.query:type_name -> pairdb.coordinator.v1.QueryKeysRequest
-	35,  // 22: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
-	31,  // 23: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	4,   // 24: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
-	142, // 25: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
-	45,  // 26: pairdb.coordinator.v1.PipelineAnswer.page:type_name -> pairdb.coordinator.v1.ListKeysResponse
-	47,  // 27: pairdb.coordinator.v1.PipelineAnswer.matches:type_name -> pairdb.coordinator.v1.QueryKeysResponse
-	37,  // 28: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
-	5,   // 29: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
-	39,  // 30: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
-	31,  // 31: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	8,   // 32: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
-	42,  // 33: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
-	31,  // 34: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
-	10,  // 35: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
-	58,  // 36: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	44,  // 37: pairdb.coordinator.v1.ListKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
-	58,  // 38: pairdb.coordinator.v1.QueryKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	44,  // 39: pairdb.coordinator.v1.QueryKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
-	50,  // 40: pairdb.coordinator.v1.Index.nodes:type_name -> pairdb.coordinator.v1.IndexOnNode
-	48,  // 41: pairdb.coordinator.v1.CreateIndexRequest.index:type_name -> pairdb.coordinator.v1.IndexDefinition
-	49,  // 42: pairdb.coordinator.v1.CreateIndexResponse.index:type_name -> pairdb.coordinator.v1.Index
-	49,  // 43: pairdb.coordinator.v1.ListIndexesResponse.indexes:type_name -> pairdb.coordinator.v1.Index
-	48,  // 44: pairdb.coordinator.v1.DeleteIndexRequest.index:type_name -> pairdb.coordinator.v1.IndexDefinition
-	58,  // 45: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
-	44,  // 46: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
-	64,  // 47: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
-	161, // 48: pairdb.coordinator.v1.WatchTenantsRequest.resume_tokens:type_name -> pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
-	61,  // 49: pairdb.coordinator.v1.WatchTenantsResponse.update:type_name -> pairdb.coordinator.v1.WatchKeysResponse
-	31,  // 50: pairdb.coordinator.v1.WatchTenantsResponse.error:type_name -> pairdb.coordinator.v1.OperationStatus
-	83,  // 51: pairdb.coordinator.v1.GetTenantResponse.limits:type_name -> pairdb.coordinator.v1.TenantLimits
-	73,  // 52: pairdb.coordinator.v1.ListHotKeysResponse.keys:type_name -> pairdb.coordinator.v1.HotKey
-	70,  // 53: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
-	82,  // 54: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
-	83,  // 55: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	83,  // 56: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	83,  // 57: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
-	83,  // 58: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
-	96,  // 59: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
-	95,  // 60: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	108, // 61: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	103, // 62: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
-	125, // 63: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	90,  // 64: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
-	92,  // 65: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	114, // 66: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
-	115, // 67: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
-	113, // 68: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
-	122, // 69: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
-	121, // 70: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
-	125, // 71: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
-	124, // 72: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
-	136, // 73: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	108, // 74: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
-	128, // 75: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
-	131, // 76: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
-	136, // 77: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
-	140, // 78: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
-	141, // 79: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
-	139, // 80: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
-	143, // 81: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
-	147, // 82: pairdb.coordinator.v1.BeginBackupResponse.changes:type_name -> pairdb.coordinator.v1.BackupChanges
-	48,  // 83: pairdb.coordinator.v1.BeginBackupResponse.indexes:type_name -> pairdb.coordinator.v1.IndexDefinition
-	150, // 84: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	144, // 85: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	150, // 86: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
-	144, // 87: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
-	157, // 88: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
-	2,   // 89: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
-	159, // 90: pairdb.coordinator.v1.UndoChangesResponse.contents:type_name -> pairdb.coordinator.v1.UndoContent
-	7,   // 91: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	9,   // 92: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	11,  // 93: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	13,  // 94: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	15,  // 95: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
-	22,  // 96: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	24,  // 97: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	26,  // 98: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	29,  // 99: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	29,  // 100: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	32,  // 101: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	36,  // 102: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	40,  // 103: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	43,  // 104: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	46,  // 105: pairdb.coordinator.v1.CoordinatorService.QueryKeys:input_type -> pairdb.coordinator.v1.QueryKeysRequest
-	71,  // 106: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
-	57,  // 107: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	60,  // 108: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	62,  // 109: pairdb.coordinator.v1.CoordinatorService.WatchTenants:input_type -> pairdb.coordinator.v1.WatchTenantsRequest
-	65,  // 110: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	67,  // 111: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	69,  // 112: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	74,  // 113: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	76,  // 114: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	78,  // 115: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
-	80,  // 116: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
-	84,  // 117: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	86,  // 118: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	88,  // 119: pairdb.coordinator.v1.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
-	51,  // 120: pairdb.coordinator.v1.CoordinatorService.CreateIndex:input_type -> pairdb.coordinator.v1.CreateIndexRequest
-	53,  // 121: pairdb.coordinator.v1.CoordinatorService.ListIndexes:input_type -> pairdb.coordinator.v1.ListIndexesRequest
-	55,  // 122: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:input_type -> pairdb.coordinator.v1.DeleteIndexRequest
-	90,  // 123: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	92,  // 124: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	101, // 125: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	106, // 126: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	104, // 127: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	94,  // 128: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	97,  // 129: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	99,  // 130: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	110, // 131: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	109, // 132: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	118, // 133: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	116, // 134: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
-	120, // 135: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	126, // 136: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	129, // 137: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	132, // 138: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	134, // 139: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	137, // 140: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	145, // 141: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	148, // 142: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	151, // 143: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	153, // 144: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	155, // 145: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	158, // 146: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
-	8,   // 147: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	10,  // 148: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	12,  // 149: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	14,  // 150: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	20,  // 151: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	23,  // 152: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	25,  // 153: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	27,  // 154: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	30,  // 155: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	30,  // 156: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	34,  // 157: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	38,  // 158: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	41,  // 159: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	45,  // 160: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	47,  // 161: pairdb.coordinator.v1.CoordinatorService.QueryKeys:output_type -> pairdb.coordinator.v1.QueryKeysResponse
-	72,  // 162: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	59,  // 163: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	61,  // 164: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	63,  // 165: pairdb.coordinator.v1.CoordinatorService.WatchTenants:output_type -> pairdb.coordinator.v1.WatchTenantsResponse
-	66,  // 166: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	68,  // 167: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	70,  // 168: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	75,  // 169: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	77,  // 170: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	79,  // 171: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	81,  // 172: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	85,  // 173: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	87,  // 174: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	89,  // 175: pairdb.coordinator.v1.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
-	52,  // 176: pairdb.coordinator.v1.CoordinatorService.CreateIndex:output_type -> pairdb.coordinator.v1.CreateIndexResponse
-	54,  // 177: pairdb.coordinator.v1.CoordinatorService.ListIndexes:output_type -> pairdb.coordinator.v1.ListIndexesResponse
-	56,  // 178: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:output_type -> pairdb.coordinator.v1.DeleteIndexResponse
-	91,  // 179: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	93,  // 180: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	102, // 181: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	107, // 182: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	105, // 183: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	95,  // 184: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	98,  // 185: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	100, // 186: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	111, // 187: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	112, // 188: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	119, // 189: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	117, // 190: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
-	123, // 191: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	127, // 192: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	130, // 193: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	133, // 194: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	135, // 195: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	138, // 196: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	146, // 197: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	149, // 198: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	152, // 199: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	154, // 200: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	156, // 201: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	160, // 202: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
-	147, // [147:203] is the sub-list for method output_type
-	91,  // [91:147] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	161, // 14: pairdb.coordinator.v1.StepResult.sums:type_name -> pairdb.coordinator.v1.StepResult.SumsEntry
+	28,  // 15: pairdb.coordinator.v1.ListLeasesResponse.leases:type_name -> pairdb.coordinator.v1.HeldLease
+	28,  // 16: pairdb.coordinator.v1.GetLeaseResponse.lease:type_name -> pairdb.coordinator.v1.HeldLease
+	6,   // 17: pairdb.coordinator.v1.OperationStatus.current:type_name -> pairdb.coordinator.v1.CurrentValue
+	33,  // 18: pairdb.coordinator.v1.PipelineRequest.operations:type_name -> pairdb.coordinator.v1.PipelineOperation
+	1,   // 19: pairdb.coordinator.v1.PipelineOperation.kind:type_name -> pairdb.coordinator.v1.PipelineOperation.Kind
+	5,   // 20: pairdb.coordinator.v1.PipelineOperation.condition:type_name -> pairdb.coordinator.v1.Condition
+	43,  // 21: pairdb.coordinator.v1.PipelineOperation.list:type_name -> pairdb.coordinator.v1.ListKeysRequest
+	46,  // 22: pairdb.coordinator.v1.PipelineOperation.query:type_name -> pairdb.coordinator.v1.QueryKeysRequest
+	35,  // 23: pairdb.coordinator.v1.PipelineResponse.answers:type_name -> pairdb.coordinator.v1.PipelineAnswer
+	31,  // 24: pairdb.coordinator.v1.PipelineAnswer.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	4,   // 25: pairdb.coordinator.v1.PipelineAnswer.vector_clock:type_name -> pairdb.coordinator.v1.VectorClock
+	142, // 26: pairdb.coordinator.v1.PipelineAnswer.trace:type_name -> pairdb.coordinator.v1.Trace
+	45,  // 27: pairdb.coordinator.v1.PipelineAnswer.page:type_name -> pairdb.coordinator.v1.ListKeysResponse
+	47,  // 28: pairdb.coordinator.v1.PipelineAnswer.matches:type_name -> pairdb.coordinator.v1.QueryKeysResponse
+	37,  // 29: pairdb.coordinator.v1.BatchWriteRequest.items:type_name -> pairdb.coordinator.v1.BatchWriteItem
+	5,   // 30: pairdb.coordinator.v1.BatchWriteItem.condition:type_name -> pairdb.coordinator.v1.Condition
+	39,  // 31: pairdb.coordinator.v1.BatchWriteResponse.results:type_name -> pairdb.coordinator.v1.BatchWriteResult
+	31,  // 32: pairdb.coordinator.v1.BatchWriteResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	8,   // 33: pairdb.coordinator.v1.BatchWriteResult.response:type_name -> pairdb.coordinator.v1.WriteKeyValueResponse
+	42,  // 34: pairdb.coordinator.v1.BatchReadResponse.results:type_name -> pairdb.coordinator.v1.BatchReadResult
+	31,  // 35: pairdb.coordinator.v1.BatchReadResult.status:type_name -> pairdb.coordinator.v1.OperationStatus
+	10,  // 36: pairdb.coordinator.v1.BatchReadResult.response:type_name -> pairdb.coordinator.v1.ReadKeyValueResponse
+	58,  // 37: pairdb.coordinator.v1.ListKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 38: pairdb.coordinator.v1.ListKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	58,  // 39: pairdb.coordinator.v1.QueryKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 40: pairdb.coordinator.v1.QueryKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	50,  // 41: pairdb.coordinator.v1.Index.nodes:type_name -> pairdb.coordinator.v1.IndexOnNode
+	48,  // 42: pairdb.coordinator.v1.CreateIndexRequest.index:type_name -> pairdb.coordinator.v1.IndexDefinition
+	49,  // 43: pairdb.coordinator.v1.CreateIndexResponse.index:type_name -> pairdb.coordinator.v1.Index
+	49,  // 44: pairdb.coordinator.v1.ListIndexesResponse.indexes:type_name -> pairdb.coordinator.v1.Index
+	48,  // 45: pairdb.coordinator.v1.DeleteIndexRequest.index:type_name -> pairdb.coordinator.v1.IndexDefinition
+	58,  // 46: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
+	44,  // 47: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
+	64,  // 48: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
+	162, // 49: pairdb.coordinator.v1.WatchTenantsRequest.resume_tokens:type_name -> pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
+	61,  // 50: pairdb.coordinator.v1.WatchTenantsResponse.update:type_name -> pairdb.coordinator.v1.WatchKeysResponse
+	31,  // 51: pairdb.coordinator.v1.WatchTenantsResponse.error:type_name -> pairdb.coordinator.v1.OperationStatus
+	83,  // 52: pairdb.coordinator.v1.GetTenantResponse.limits:type_name -> pairdb.coordinator.v1.TenantLimits
+	73,  // 53: pairdb.coordinator.v1.ListHotKeysResponse.keys:type_name -> pairdb.coordinator.v1.HotKey
+	70,  // 54: pairdb.coordinator.v1.ListTenantsResponse.tenants:type_name -> pairdb.coordinator.v1.GetTenantResponse
+	82,  // 55: pairdb.coordinator.v1.ListRevocationsResponse.revocations:type_name -> pairdb.coordinator.v1.Revocation
+	83,  // 56: pairdb.coordinator.v1.GetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	83,  // 57: pairdb.coordinator.v1.GetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	83,  // 58: pairdb.coordinator.v1.SetTenantLimitsResponse.set:type_name -> pairdb.coordinator.v1.TenantLimits
+	83,  // 59: pairdb.coordinator.v1.SetTenantLimitsResponse.in_force:type_name -> pairdb.coordinator.v1.TenantLimits
+	96,  // 60: pairdb.coordinator.v1.GetMigrationStatusResponse.progress:type_name -> pairdb.coordinator.v1.MigrationProgress
+	95,  // 61: pairdb.coordinator.v1.ListMigrationsResponse.migrations:type_name -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	108, // 62: pairdb.coordinator.v1.ListStorageNodesResponse.nodes:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	103, // 63: pairdb.coordinator.v1.RecoverMetadataRequest.nodes:type_name -> pairdb.coordinator.v1.NodeAddress
+	125, // 64: pairdb.coordinator.v1.RecoverMetadataResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	90,  // 65: pairdb.coordinator.v1.PlanNodeChangeRequest.add:type_name -> pairdb.coordinator.v1.AddStorageNodeRequest
+	92,  // 66: pairdb.coordinator.v1.PlanNodeChangeRequest.remove:type_name -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	114, // 67: pairdb.coordinator.v1.PlanNodeChangeResponse.moves:type_name -> pairdb.coordinator.v1.PlannedMove
+	115, // 68: pairdb.coordinator.v1.PlanNodeChangeResponse.nodes:type_name -> pairdb.coordinator.v1.PlannedNode
+	113, // 69: pairdb.coordinator.v1.PlanNodeChangeResponse.zones:type_name -> pairdb.coordinator.v1.PlannedZone
+	122, // 70: pairdb.coordinator.v1.Verdict.findings:type_name -> pairdb.coordinator.v1.Finding
+	121, // 71: pairdb.coordinator.v1.GetStatusResponse.verdict:type_name -> pairdb.coordinator.v1.Verdict
+	125, // 72: pairdb.coordinator.v1.GetStatusResponse.nodes:type_name -> pairdb.coordinator.v1.NodeStatus
+	124, // 73: pairdb.coordinator.v1.GetStatusResponse.stores:type_name -> pairdb.coordinator.v1.StoreStatus
+	136, // 74: pairdb.coordinator.v1.GetStatusResponse.idempotency:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	108, // 75: pairdb.coordinator.v1.NodeStatus.node:type_name -> pairdb.coordinator.v1.StorageNodeInfo
+	128, // 76: pairdb.coordinator.v1.ListCoordinatorsResponse.coordinators:type_name -> pairdb.coordinator.v1.CoordinatorInfo
+	131, // 77: pairdb.coordinator.v1.GetUpgradeStatusResponse.processes:type_name -> pairdb.coordinator.v1.ProcessBuild
+	136, // 78: pairdb.coordinator.v1.SwitchIdempotencyStoreResponse.stores:type_name -> pairdb.coordinator.v1.IdempotencyStores
+	140, // 79: pairdb.coordinator.v1.ExplainResponse.replicas:type_name -> pairdb.coordinator.v1.ExplainedReplica
+	141, // 80: pairdb.coordinator.v1.ExplainResponse.levels:type_name -> pairdb.coordinator.v1.ExplainedLevel
+	139, // 81: pairdb.coordinator.v1.ExplainResponse.lock:type_name -> pairdb.coordinator.v1.ExplainedLock
+	143, // 82: pairdb.coordinator.v1.Trace.steps:type_name -> pairdb.coordinator.v1.TraceStep
+	147, // 83: pairdb.coordinator.v1.BeginBackupResponse.changes:type_name -> pairdb.coordinator.v1.BackupChanges
+	48,  // 84: pairdb.coordinator.v1.BeginBackupResponse.indexes:type_name -> pairdb.coordinator.v1.IndexDefinition
+	150, // 85: pairdb.coordinator.v1.ExportVersionsRequest.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	144, // 86: pairdb.coordinator.v1.ExportVersionsResponse.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	150, // 87: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
+	144, // 88: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
+	157, // 89: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
+	2,   // 90: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
+	159, // 91: pairdb.coordinator.v1.UndoChangesResponse.contents:type_name -> pairdb.coordinator.v1.UndoContent
+	7,   // 92: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	9,   // 93: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	11,  // 94: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	13,  // 95: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	15,  // 96: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	22,  // 97: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	24,  // 98: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	26,  // 99: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	29,  // 100: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	29,  // 101: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	32,  // 102: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	36,  // 103: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	40,  // 104: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	43,  // 105: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	46,  // 106: pairdb.coordinator.v1.CoordinatorService.QueryKeys:input_type -> pairdb.coordinator.v1.QueryKeysRequest
+	71,  // 107: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
+	57,  // 108: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	60,  // 109: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	62,  // 110: pairdb.coordinator.v1.CoordinatorService.WatchTenants:input_type -> pairdb.coordinator.v1.WatchTenantsRequest
+	65,  // 111: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	67,  // 112: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	69,  // 113: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	74,  // 114: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	76,  // 115: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	78,  // 116: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
+	80,  // 117: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
+	84,  // 118: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	86,  // 119: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	88,  // 120: pairdb.coordinator.v1.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
+	51,  // 121: pairdb.coordinator.v1.CoordinatorService.CreateIndex:input_type -> pairdb.coordinator.v1.CreateIndexRequest
+	53,  // 122: pairdb.coordinator.v1.CoordinatorService.ListIndexes:input_type -> pairdb.coordinator.v1.ListIndexesRequest
+	55,  // 123: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:input_type -> pairdb.coordinator.v1.DeleteIndexRequest
+	90,  // 124: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	92,  // 125: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	101, // 126: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	106, // 127: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	104, // 128: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	94,  // 129: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	97,  // 130: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	99,  // 131: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	110, // 132: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	109, // 133: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	118, // 134: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	116, // 135: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	120, // 136: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	126, // 137: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	129, // 138: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	132, // 139: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	134, // 140: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	137, // 141: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	145, // 142: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	148, // 143: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	151, // 144: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	153, // 145: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	155, // 146: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	158, // 147: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
+	8,   // 148: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	10,  // 149: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	12,  // 150: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	14,  // 151: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	20,  // 152: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	23,  // 153: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	25,  // 154: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	27,  // 155: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	30,  // 156: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	30,  // 157: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	34,  // 158: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	38,  // 159: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	41,  // 160: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	45,  // 161: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	47,  // 162: pairdb.coordinator.v1.CoordinatorService.QueryKeys:output_type -> pairdb.coordinator.v1.QueryKeysResponse
+	72,  // 163: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	59,  // 164: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	61,  // 165: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	63,  // 166: pairdb.coordinator.v1.CoordinatorService.WatchTenants:output_type -> pairdb.coordinator.v1.WatchTenantsResponse
+	66,  // 167: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	68,  // 168: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	70,  // 169: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	75,  // 170: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	77,  // 171: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	79,  // 172: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	81,  // 173: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	85,  // 174: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	87,  // 175: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	89,  // 176: pairdb.coordinator.v1.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
+	52,  // 177: pairdb.coordinator.v1.CoordinatorService.CreateIndex:output_type -> pairdb.coordinator.v1.CreateIndexResponse
+	54,  // 178: pairdb.coordinator.v1.CoordinatorService.ListIndexes:output_type -> pairdb.coordinator.v1.ListIndexesResponse
+	56,  // 179: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:output_type -> pairdb.coordinator.v1.DeleteIndexResponse
+	91,  // 180: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	93,  // 181: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	102, // 182: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	107, // 183: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	105, // 184: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	95,  // 185: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	98,  // 186: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	100, // 187: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	111, // 188: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	112, // 189: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	119, // 190: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	117, // 191: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	123, // 192: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	127, // 193: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	130, // 194: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	133, // 195: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	135, // 196: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	138, // 197: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	146, // 198: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	149, // 199: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	152, // 200: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	154, // 201: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	156, // 202: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	160, // 203: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
+	148, // [148:204] is the sub-list for method output_type
+	92,  // [92:148] is the sub-list for method input_type
+	92,  // [92:92] is the sub-list for extension type_name
+	92,  // [92:92] is the sub-list for extension extendee
+	0,   // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -13633,7 +13664,7 @@ func file_coordinatorpb_coordinator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   159,
+			NumMessages:   160,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/entry/lease"
+	"github.com/pairdb/coordinator/rpc/entry/patch"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -99,6 +100,7 @@ var errorClasses = [...]errorClass{
 	{errConditionNotMet, FailedPrecondition, "CONDITION_NOT_MET", ""},
 	{errOutOfBounds, FailedPrecondition, "OUT_OF_BOUNDS", ""},
 	{errNotANumber, FailedPrecondition, "NOT_A_NUMBER", ""},
+	{patch.ErrWrongType, FailedPrecondition, "NOT_A_NUMBER", ""},
 	{lease.ErrEnded, FailedPrecondition, "CONDITION_NOT_MET", ""},
 	{lease.ErrHeld, FailedPrecondition, "LEASE_HELD", ""},
 	{coord.ErrContention, Aborted, "CONTENTION", ""},
@@ -250,7 +252,8 @@ func (class errorClass) outcome(err error) coord.Outcome {
 	switch class.kind {
 	case errUnauthenticated, errForbidden, coord.ErrInvalidRequest, ErrMalformed, coord.ErrShuttingDown,
 		errStarting, coord.ErrOverloaded, limit.ErrRate, limit.ErrQuota,
-		errConditionNotMet, errOutOfBounds, errNotANumber, lease.ErrHeld, lease.ErrEnded, coord.ErrContention:
+		errConditionNotMet, errOutOfBounds, errNotANumber, patch.ErrWrongType,
+		lease.ErrHeld, lease.ErrEnded, coord.ErrContention:
 		return coord.NotApplied
 	}
 	return coord.InDoubt

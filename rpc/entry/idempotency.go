@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
 
 // storedResponse is the form in which an idempotency record stores the response of an UpdateFunc.
@@ -21,7 +22,9 @@ type storedResponse struct {
 
 // storedErrors lists the errors that an idempotency record can name.
 // Records store an index, so the order must not change.
-var storedErrors = []error{nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest}
+var storedErrors = []error{
+	nil, errConditionNotMet, errNotANumber, errOutOfBounds, coord.ErrInvalidRequest, patch.ErrWrongType,
+}
 
 // errDuplicate marks a rejection that is the stored response of an earlier request with the same idempotency key.
 var errDuplicate = errors.New(

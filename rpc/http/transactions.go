@@ -41,7 +41,7 @@ type keyRange struct {
 }
 
 type step struct {
-	Kind        string `json:"kind" enum:"KIND_WRITE,KIND_DELETE,KIND_READ,KIND_INCREMENT,KIND_READ_RANGE,KIND_DELETE_RANGE,write,delete,read,increment,read_range,delete_range"`
+	Kind        string `json:"kind" enum:"KIND_WRITE,KIND_DELETE,KIND_READ,KIND_INCREMENT,KIND_PATCH,KIND_READ_RANGE,KIND_DELETE_RANGE,write,delete,read,increment,patch,read_range,delete_range"`
 	Key         string `json:"key,omitempty"`
 	Value       []byte `json:"value,omitempty" doc:"of a write"`
 	Text        string `json:"text,omitempty" doc:"instead of value: plain text, not in base64"`
@@ -53,8 +53,18 @@ type step struct {
 	Max         int64  `json:"max,omitempty"`
 	Initial     int64  `json:"initial,omitempty"`
 
+	Patch *patchBody `json:"patch,omitempty" doc:"of KIND_PATCH; this object, or its JSON as a string"`
+
 	Range         *keyRange `json:"range,omitempty" doc:"instead of key"`
 	IncludeValues bool      `json:"include_values,omitempty" doc:"of KIND_READ_RANGE"`
+}
+
+type patchBody struct {
+	Where  map[string]any     `json:"where,omitempty" doc:"conditions as in a query"`
+	Set    map[string]any     `json:"set,omitempty" doc:"maps fields, such as address.city, to their new values"`
+	Remove []string           `json:"remove,omitempty"`
+	Add    map[string]float64 `json:"add,omitempty" doc:"exact decimals; a missing field counts as 0"`
+	Append map[string]any     `json:"append,omitempty" doc:"maps arrays to one more element"`
 }
 
 type transactOutput struct{ Body transactOutputBody }
@@ -72,6 +82,8 @@ type stepResult struct {
 	Entries []rangeEntry `json:"entries" nullable:"false" required:"false" doc:"of KIND_READ_RANGE"`
 	Deleted int32        `json:"deleted" required:"false" doc:"of KIND_DELETE_RANGE"`
 	LastKey string       `json:"last_key" required:"false" doc:"the last key of a range that was read or deleted"`
+
+	Sums map[string]string `json:"sums,omitempty" doc:"of KIND_PATCH: the new number in each field of add, as text"`
 }
 
 type rangeEntry struct {
@@ -118,7 +130,7 @@ func transactBody(m *pb.TransactResponse) transactOutputBody {
 			entries[j] = rangeEntry{e.Key, value}
 		}
 		value := StepValue{notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, updatedAt(r.Version), r.Type}
-		results[i] = stepResult{r.Absent, value, entries, r.Deleted, r.LastKey}
+		results[i] = stepResult{r.Absent, value, entries, r.Deleted, r.LastKey, r.Sums}
 	}
 	return transactOutputBody{Success: true, Matched: m.Matched, Results: results, IsDuplicate: m.IsDuplicate}
 }

@@ -171,14 +171,22 @@ func (p *Peer) frozen(now protocol.Instant) error {
 // Rank sorts a key's peers, most preferred first: healthy peers in the coordinator's zone, healthy peers elsewhere,
 // slow peers, peers with a hint backlog (only at level coord.One), unresponsive peers, peers with a stalled disk, and
 // unavailable peers. Among stalled disks, the shortest delay comes first. Among other equal peers, a node in this
-// process does. The others keep the ring's order, so that reads are spread like the keys. down[i] receives
-// peers[i].Unavailable().
+// process does. The others follow it in the ring's cyclic order, so that reads are spread like the keys and the
+// coordinators. down[i] receives peers[i].Unavailable().
 func Rank(peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
 	rankBeside(BestMeans(peers), peers, now, level, down)
 }
 
 // rankBeside is like Rank, but is given the latencies beside which a peer counts as slow.
 func rankBeside(best Means, peers []*Peer, now protocol.Instant, level coord.Level, down []error) {
+	// All keys of a partition have one order. Without this rotation, its first node would be the second choice of all
+	// other coordinators, and its last node that of none.
+	if own := slices.IndexFunc(peers, (*Peer).inProcess); own > 0 {
+		slices.Reverse(peers[:own])
+		slices.Reverse(peers[own:])
+		slices.Reverse(peers)
+	}
+
 	var class [protocol.MaxTargets]coord.Standing
 	for i, p := range peers {
 		down[i] = p.Unavailable()

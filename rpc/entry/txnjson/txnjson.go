@@ -1,5 +1,5 @@
 // Package txnjson reads the short forms that people write in the JSON of a transaction: a kind such as "write" for
-// "KIND_WRITE", and the field "text" for a "value" in base64.
+// "KIND_WRITE", the field "text" for a "value" in base64, and an object as "patch" for its JSON in a string.
 //
 // No short form is valid in the protobuf JSON of a TransactRequest, so no text has two meanings.
 // In particular, "value" is always base64, and "text" never is.
@@ -37,7 +37,7 @@ func Unmarshal(text []byte, request proto.Message) error {
 	return protojson.Unmarshal(expanded, request)
 }
 
-// Expand replaces each field "text" by a field "value", and each kind such as "write" by its name in the API.
+// Expand replaces each short form by the long one.
 // All other bytes stay, so that protojson finds duplicate fields and syntax errors, and reports the right line.
 func Expand(in []byte) ([]byte, error) {
 	var out []byte
@@ -50,7 +50,8 @@ func Expand(in []byte) ([]byte, error) {
 		}
 		name, _ := token.(string)
 		nameEnd := int(tokens.InputOffset())
-		if (name != "text" && name != "kind") || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
+		hasShortForm := name == "text" || name == "kind" || name == "patch"
+		if !hasShortForm || !bytes.HasSuffix(in[:nameEnd], []byte(`"`+name+`"`)) ||
 			!bytes.HasPrefix(bytes.TrimLeft(in[nameEnd:], " \t\r\n"), []byte(":")) {
 			continue
 		}
@@ -65,19 +66,27 @@ func Expand(in []byte) ([]byte, error) {
 		nameStart := nameEnd - len(name) - 2
 		end := int(tokens.InputOffset())
 		field := name
-		value := "KIND_" + strings.ToUpper(text.GetValue())
+		kind := "KIND_" + strings.ToUpper(text.GetValue())
+		value := []byte(`"` + kind + `"`)
 		switch {
+		case name == "patch" && raw[0] == '{':
+			if value, err = protojson.Marshal(wrapperspb.String(string(raw))); err != nil {
+				return nil, fmt.Errorf(`line %d: "patch" must be valid Unicode`, lineAt(in, nameEnd))
+			}
+		case name == "patch":
+			continue
 		case name == "text" && err != nil:
-			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`,
-				1+bytes.Count(in[:nameEnd], []byte("\n")))
+			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`, lineAt(in, nameEnd))
 		case name == "text":
 			field = "value"
-			value = base64.StdEncoding.EncodeToString([]byte(text.GetValue()))
-		case pb.Step_Kind_value[value] == 0:
+			value = []byte(`"` + base64.StdEncoding.EncodeToString([]byte(text.GetValue())) + `"`)
+		case pb.Step_Kind_value[kind] == 0:
 			continue
 		}
-		out = fmt.Appendf(out, `%s"%s"%s"%s"`, in[copied:nameStart], field, in[nameEnd:end-len(raw)], value)
+		out = fmt.Appendf(out, `%s"%s"%s%s`, in[copied:nameStart], field, in[nameEnd:end-len(raw)], value)
 		copied = end
 	}
 	return nil, errors.New("the JSON has more fields and elements than any transaction")
 }
+
+func lineAt(text []byte, offset int) int { return 1 + bytes.Count(text[:offset], []byte("\n")) }

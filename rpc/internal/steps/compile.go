@@ -95,7 +95,7 @@ func (p *Program) compileStep(m *pb.Step) (step, error) {
 	update, err := p.compileUpdate(m)
 	if update != nil {
 		p.Writes = append(p.Writes, m.Key)
-		p.Bytes += len(m.Value)
+		p.Bytes += len(m.Value) + len(m.Patch)
 		return func(x *execution, result *pb.StepResult) error { return x.update(m.Key, update, result) }, err
 	}
 	p.Reads = append(p.Reads, m.Key)
@@ -115,9 +115,15 @@ func (p *Program) compileUpdate(m *pb.Step) (coord.UpdateFunc, error) {
 	by := entry.Increment{Delta: m.Delta, Min: m.Min, Max: m.Max, Initial: m.Initial}
 	fault := ""
 	switch {
-	case m.Kind < pb.Step_KIND_WRITE || m.Kind > pb.Step_KIND_INCREMENT:
-		fault = "kind is empty or unknown, want KIND_WRITE, KIND_DELETE, KIND_READ, KIND_INCREMENT, " +
+	case m.Kind < pb.Step_KIND_WRITE || m.Kind > pb.Step_KIND_PATCH:
+		fault = "kind is empty or unknown, want KIND_WRITE, KIND_DELETE, KIND_READ, KIND_INCREMENT, KIND_PATCH, " +
 			"KIND_READ_RANGE or KIND_DELETE_RANGE"
+	case m.Kind == pb.Step_KIND_PATCH && m.SizeVT() != (&pb.Step{Kind: m.Kind, Key: m.Key, Patch: m.Patch}).SizeVT():
+		fault = "KIND_PATCH has other fields, want only key and patch; a patch keeps the expiry"
+	case m.Kind == pb.Step_KIND_PATCH:
+		return entry.PatchStep(m.Key, m.Patch, &p.Budget)
+	case m.Patch != "":
+		fault = "patch is set, want it only for KIND_PATCH"
 	case m.Range != nil || m.IncludeValues:
 		fault = "range or include_values is set, want them only for KIND_READ_RANGE and KIND_DELETE_RANGE"
 	case m.Kind == pb.Step_KIND_INCREMENT && len(m.Value) > 0:

@@ -5,6 +5,7 @@ package steps
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -12,6 +13,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
 
 // MaxElements limits the comparisons of a transaction, and the operations in each branch (Then and Otherwise).
@@ -30,7 +32,13 @@ const (
 // Cost estimates the work of validating a request, for entry.Gate.Prepare.
 func Cost(req *pb.TransactRequest) int {
 	const elementCost = 64
-	return elementCost * (len(req.Compare) + len(req.Then) + len(req.Otherwise))
+	cost := elementCost * (len(req.Compare) + len(req.Then) + len(req.Otherwise))
+	for _, branch := range [...][]*pb.Step{req.Then, req.Otherwise} {
+		for _, m := range branch {
+			cost += len(m.Patch)
+		}
+	}
+	return cost
 }
 
 // Compile validates a request, and converts the request to a transaction.
@@ -84,11 +92,12 @@ type (
 
 // execution is one run of a Program.
 type execution struct {
-	view   coord.ReadView
-	keys   *coord.Draft
-	listed int            // listed counts the entries in the response.
-	values []pendingValue // values get the room that the rest of the response leaves.
-	err    error          // err is the first limit that was exceeded.
+	view     coord.ReadView
+	keys     *coord.Draft
+	listed   int            // listed counts the entries in the response.
+	values   []pendingValue // values get the room that the rest of the response leaves.
+	sumBytes int
+	err      error // err is the first limit that was exceeded.
 }
 
 // run implements coord.TransactionFunc.
@@ -139,6 +148,14 @@ func (x *execution) update(key string, update coord.UpdateFunc, result *pb.StepR
 	case int64:
 		result.Value = strconv.AppendInt(nil, outcome, 10)
 		result.ExpiresAtMs = entry.Milliseconds(change.Expires)
+	case patch.Sums:
+		result.Sums = outcome
+		// A short patch can have long sums, so they are limited before all steps have run.
+		x.sumBytes += result.SizeVT()
+		if x.sumBytes > responseBytes {
+			x.err = fmt.Errorf("%w: want at most %d bytes of sums", coord.ErrTransactionLimit, responseBytes)
+			return x.err
+		}
 	}
 	x.keys.Apply(key, change)
 	return nil

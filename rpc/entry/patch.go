@@ -1,0 +1,51 @@
+package entry
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/patch"
+)
+
+// PatchStep validates a patch in a transaction, and returns the function that applies it, and keeps the key's expiry.
+// The function responds with an error or with patch.Sums. It spends budget, which must be the transaction's.
+func PatchStep(key, text string, budget *coord.Budget) (coord.UpdateFunc, error) {
+	p, err := patch.Parse(text)
+	return func(found coord.State, _ time.Time) (coord.Mutation, any) {
+		// The error has no value. A receipt would keep a copy of it, and error messages end up in logs.
+		refused := func(kind error, why string) (coord.Mutation, any) {
+			current := &Current{Absent: !found.Exists, Omitted: found.Exists}
+			return coord.Mutation{}, &rejectedError{kind, fmt.Sprintf("patch of %q: %s", key, why), current}
+		}
+		if !found.Exists {
+			return refused(errConditionNotMet, "the key is absent")
+		}
+		if found.Type != coord.TypeString {
+			return refused(patch.ErrWrongType, "the value is a "+found.Type.String()+", want a JSON object")
+		}
+
+		changed, sums, err := p.Apply(found.Value, budget)
+		if refusal, ok := errors.AsType[*patch.Refusal](err); ok {
+			return refused(refusalKind(refusal), refusal.Text)
+		}
+		if err != nil {
+			return coord.Mutation{}, err
+		}
+		return coord.Mutation{Kind: coord.MutationSet, Value: changed, Expires: found.Expires}, sums
+	}, cmp.Or(check.Key(key, false), err)
+}
+
+// refusalKind returns the error of storedErrors for a refused patch.
+func refusalKind(r *patch.Refusal) error {
+	switch r.Kind {
+	case patch.ErrUnmet:
+		return errConditionNotMet
+	case patch.ErrOutsized:
+		return errOutOfBounds
+	}
+	return patch.ErrWrongType
+}
