@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -170,5 +171,17 @@ func TestRankPrefersTheOwnNodeWhileItIsHealthy(t *testing.T) {
 	own.Sending(now.Add(-time.Second))
 	if first(time.Microsecond) {
 		t.Error("a silent own node comes first")
+	}
+}
+
+func TestRankContinuesTheRingFromTheOwnNode(t *testing.T) {
+	for own := range 3 {
+		ring := []*Peer{{Replica: idleReplica{}}, {Replica: idleReplica{}}, {Replica: idleReplica{}}}
+		ring[own].Replica = ownReplica{}
+		peers := slices.Clone(ring)
+		Rank(peers, protocol.Instant(time.Hour), coord.Quorum, make([]error, len(peers)))
+		if !slices.Equal(peers, slices.Concat(ring[own:], ring[:own])) {
+			t.Errorf("beside node %d, the second choice is node %d", own, slices.Index(ring, peers[1]))
+		}
 	}
 }

@@ -117,6 +117,12 @@ func chargedCalls() []chargedCall {
 			empty := &pb.Step{Kind: pb.Step_KIND_READ_RANGE, Range: &pb.KeyRange{Prefix: "none/", Limit: 1}}
 			return []*pb.Step{empty, {Kind: pb.Step_KIND_WRITE, Key: c.keys[0], Value: c.value, KeepTtl: true}}
 		}),
+		transact("a patch", func(c *customer) []*pb.Step {
+			return []*pb.Step{patchStep(c.keys[0], `{"where":{"tags[]":{"!=":-1}},"add":{"n":1}}`)}
+		}),
+		transact("many patches of one key", func(c *customer) []*pb.Step {
+			return slices.Repeat([]*pb.Step{patchStep(c.keys[0], `{"add":{"n":1}}`)}, 50)
+		}),
 		transact("reads a range", func(*customer) []*pb.Step {
 			return []*pb.Step{{Kind: pb.Step_KIND_READ_RANGE, Range: everything, IncludeValues: true}}
 		}),

@@ -66,6 +66,10 @@ func TestOnlyCostlyWorkWaitsForACPUSlot(t *testing.T) {
 		if r := transactOverHTTP(s, readStep("large")); !strings.Contains(r.message, "waiting for a core") {
 			t.Errorf("a transaction: %v", r)
 		}
+		patch := `{"kind":"patch","key":"large","patch":{"add":{"n":1}}}`
+		if r := transactOverHTTP(s, patch); !strings.Contains(r.message, "waiting for a core") {
+			t.Errorf("a patch: %v", r)
+		}
 		_, err := s.gate.Read(s.Context(), &entry.KeyRequest{Tenant: cluster.Tenant, Key: "large"})
 		if !errors.Is(err, coord.ErrOverloaded) {
 			t.Errorf("a read as JSON: %v", err)
