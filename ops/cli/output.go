@@ -122,6 +122,12 @@ func appendList(b []byte, f protoreflect.FieldDescriptor, list protoreflect.List
 func appendValue(b []byte, f protoreflect.FieldDescriptor, v protoreflect.Value) ([]byte, error) {
 	plain := v.Interface()
 	switch {
+	case f.IsMap(): // The only map in a response has the sums of a patch.
+		sums := map[string]string{}
+		for path, sum := range v.Map().Range {
+			sums[path.String()] = sum.String()
+		}
+		return append(b, formatSums(sums)...), nil
 	case f.Message() != nil:
 		return appendObject(b, v.Message())
 	case f.Enum() != nil:

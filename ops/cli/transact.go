@@ -9,11 +9,13 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v3"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/ctxio"
 	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/txnjson"
 )
@@ -33,8 +35,10 @@ printed for each step that has run. Only -json prints versions and expiry times.
  "then": [{"kind": "increment", "key": "stock", "delta": -1, "min": 0},
           {"kind": "write", "key": "order", "text": "sent"}]}
 
-The kinds are write, delete, read and increment. A comparison has one of absent,
-present, version and text. For any bytes, use "value" in base64 instead of text.
+The kinds are write, delete, read, increment and patch. A patch has the JSON of
+the command patch, as in "patch": {"add": {"views": 1}}. A comparison has one of
+absent, present, version and text. For any bytes, use "value" in base64 instead
+of text.
 
 Instead of "key", comparisons and the kinds read_range and delete_range take
 "range" with prefix, start, end, reverse and limit. read_range also takes
@@ -59,7 +63,7 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 	}
 	req.TenantId = cmp.Or(req.TenantId, g.conn.tenant)
 	req.IdempotencyKey = cmp.Or(req.IdempotencyKey, g.conn.idempotencyKey)
-	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.Transact, req)
+	a, err := g.sendTransaction(ctx, req)
 	if err != nil {
 		return err
 	}
@@ -75,6 +79,19 @@ func (g *keyCommands) transact(ctx context.Context, cmd *cli.Command) error {
 		return err
 	}
 	return &exit{code: ExitCondition}
+}
+
+// sendTransaction sends a transaction, and explains the error of a coordinator that knows no patches.
+func (g *keyCommands) sendTransaction(ctx context.Context, req *pb.TransactRequest) (*pb.TransactResponse, error) {
+	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.Transact, req)
+	// A coordinator of release 0.6.0 knows the field patch only by its number.
+	if err != nil && strings.Contains(err.Error(), "field 13 of Step is unknown") {
+		return nil, &client.Error{
+			Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED", Outcome: client.NotApplied,
+			Message: "patches need coordinators of release 0.7.0 or later",
+		}
+	}
+	return a, err
 }
 
 // formatSteps returns one line for each step of a transaction, and for each key of a range that was read.
@@ -96,6 +113,12 @@ func formatSteps(steps []*pb.Step, results []*pb.StepResult) string {
 			value = ""
 		case pb.Step_KIND_INCREMENT:
 			verb = "incremented"
+		case pb.Step_KIND_PATCH:
+			verb = "patched"
+			value = ""
+			if len(r.Sums) > 0 {
+				value = " " + formatSums(r.Sums)
+			}
 		case pb.Step_KIND_READ_RANGE:
 			subject = human.Count(int64(len(r.Entries)), "key")
 			value = ""
