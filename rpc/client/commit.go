@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -63,13 +66,14 @@ const (
 	StepDelete    = StepKind(coordinatorpb.Step_KIND_DELETE)
 	StepRead      = StepKind(coordinatorpb.Step_KIND_READ)
 	StepIncrement = StepKind(coordinatorpb.Step_KIND_INCREMENT)
+	StepPatch     = StepKind(coordinatorpb.Step_KIND_PATCH)
 
 	StepReadRange   = StepKind(coordinatorpb.Step_KIND_READ_RANGE)
 	StepDeleteRange = StepKind(coordinatorpb.Step_KIND_DELETE_RANGE)
 )
 
 // Step is one operation of a transaction. A step sees the changes of earlier steps. The fields have the same
-// meaning as in WriteRequest and IncrementRequest.
+// meaning as in WriteRequest, IncrementRequest and PatchRequest.
 type Step struct {
 	Kind StepKind
 	Key  string
@@ -84,6 +88,12 @@ type Step struct {
 	Delta    int64
 	Min, Max *int64
 	Initial  int64
+
+	// Where, Set, Add, Append and Remove apply to StepPatch.
+	Where            Where
+	Set, Add, Append map[string]any
+	Remove           []string
+	encodedPatch     string // encodedPatch replaces them in a step of a Tx.
 
 	// Range replaces Key in StepReadRange, and in StepDeleteRange, which needs a Prefix, a Start or an End.
 	// With a Limit of 0, StepDeleteRange deletes the whole range.
@@ -120,6 +130,8 @@ type StepResult struct {
 	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.
 	Type      string    // Type is empty for a string, or else hash, set, zset or list.
 
+	Sums map[string]json.Number // Sums has the new number in each field of the Add of a StepPatch.
+
 	Entries []Entry // Entries is what StepReadRange has found, in the range's order.
 	Deleted int     // Deleted counts the keys of StepDeleteRange.
 	LastKey string  // LastKey is the last key that was read or deleted. The next higher key is LastKey + "\x01".
@@ -139,7 +151,8 @@ func (s Step) result(m *coordinatorpb.StepResult) StepResult {
 		})
 	}
 	return StepResult{
-		m.Absent, value, m.ValueOmitted, m.Version, timeOf(m.ExpiresAtMs), m.Type, entries, int(m.Deleted), m.LastKey,
+		Absent: m.Absent, Value: value, Omitted: m.ValueOmitted, Version: m.Version, ExpiresAt: timeOf(m.ExpiresAtMs),
+		Type: m.Type, Sums: sumsOf(m.Sums), Entries: entries, Deleted: int(m.Deleted), LastKey: m.LastKey,
 	}
 }
 
@@ -170,6 +183,9 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 	call.idempotencyKey = rpc.request.IdempotencyKey
 	failed = c.do(ctx, call)
 	c.release(call)
+	if failed != nil && req.hasStep(Step.patches) {
+		failed = explainPatchError(failed)
+	}
 	if failed != nil {
 		return TransactResult{}, failed
 	}
@@ -193,6 +209,20 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 		}
 	}
 	return result, nil
+}
+
+// commitStep runs one step as a transaction. Its errors name no step.
+func (c *Client) commitStep(ctx context.Context, tenant, idempotencyKey string, s Step) (StepResult, error) {
+	result, err := c.Commit(ctx, TransactRequest{Tenant: tenant, IdempotencyKey: idempotencyKey, Then: []Step{s}})
+	if failed, ok := errors.AsType[*Error](err); ok {
+		failed.Step = nil
+		failed.Message = strings.TrimPrefix(strings.TrimPrefix(failed.Message, "step 0: "), "then[0]: ")
+		return StepResult{}, failed
+	}
+	if len(result.Results) != 1 {
+		return StepResult{}, lost(true, true, fmt.Sprintf("the response has %d results, want 1", len(result.Results)))
+	}
+	return result.Results[0], nil
 }
 
 // hasStep reports whether a step of either branch passes a test.
@@ -242,6 +272,9 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 				// The coordinator could mistake a negative TTL, or an expiry up to 1970, for "never expires".
 				failed = invalid(true, fmt.Sprintf("%s[%d] has a negative TTL, or expires before 1970", name, i))
 			}
+			patch, malformed := s.encodePatch()
+			step.Patch = patch
+			failed = cmp.Or(failed, malformed)
 			all = append(all, step)
 			key = s.Key
 		}

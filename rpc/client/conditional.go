@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -168,19 +167,14 @@ func (c *Client) Increment(ctx context.Context, req IncrementRequest) (int64, er
 	return call.number, asError(err)
 }
 
-// commitIncrement runs an increment as a transaction. Its errors name no step.
+// commitIncrement runs an increment as a transaction.
 func (c *Client) commitIncrement(ctx context.Context, req *IncrementRequest) (int64, error) {
-	result, err := c.Commit(ctx, TransactRequest{Tenant: req.Tenant, Then: []Step{{
+	result, err := c.commitStep(ctx, req.Tenant, "", Step{
 		Kind: StepIncrement, Key: req.Key, TTL: req.TTL,
 		Delta: req.Delta, Min: req.Min, Max: req.Max, Initial: req.Initial,
-	}}})
-	if failed, ok := errors.AsType[*Error](err); ok {
-		failed.Step = nil
-		failed.Message = strings.TrimPrefix(strings.TrimPrefix(failed.Message, "step 0: "), "then[0]: ")
-		return 0, failed
+	})
+	if err != nil {
+		return 0, err
 	}
-	if len(result.Results) != 1 {
-		return 0, lost(true, true, fmt.Sprintf("the response has %d results, want 1", len(result.Results)))
-	}
-	return strconv.ParseInt(string(result.Results[0].Value), 10, 64)
+	return strconv.ParseInt(string(result.Value), 10, 64)
 }

@@ -26,7 +26,7 @@ var (
 	ErrIdempotencyKeyConflict = errors.New("idempotency key was used for another operation or value")
 	// ErrConditionNotMet, ErrOutOfBounds and ErrNotANumber mean that the current
 	// value did not permit the operation, which has had no effect. Error.Current
-	// contains the value.
+	// contains the value, except after a patch.
 	ErrConditionNotMet        = errors.New("condition not met")
 	ErrOutOfBounds            = errors.New("out of bounds")
 	ErrNotANumber             = errors.New("not a number")
@@ -42,6 +42,9 @@ var (
 	ErrDeadlineExceeded       = errors.New("deadline exceeded")
 	ErrIdempotencyUnavailable = errors.New("idempotency store unavailable")
 	ErrMetadataUnavailable    = errors.New("metadata store unavailable")
+	// ErrPatchConditionNotMet means that the key of a patch is absent, as Error.Current tells, or that its Where does
+	// not hold. The error also matches ErrConditionNotMet, but so does a Transact that gives up under contention.
+	ErrPatchConditionNotMet = errors.New("condition of a patch not met")
 	// ErrOutcomeUnknown means that a write has taken effect at most once, and that no retry can tell whether it has.
 	// On a busy key, that can happen to a conditional write, and to an increment without an automatic idempotency key.
 	// It also ends any call with an automatic key that arrives 90 s late by the cluster's clocks.
@@ -118,8 +121,8 @@ type Error struct {
 	Current *Current
 	// Holder names the current holder of the lease after ErrLeaseHeld.
 	Holder string
-	// Step is the index of the operation that ended a transaction with ErrOutOfBounds or ErrNotANumber.
-	// Otherwise Step is nil.
+	// Step is the index of the operation that ended a transaction with ErrOutOfBounds, ErrNotANumber or
+	// ErrPatchConditionNotMet. Otherwise Step is nil.
 	Step *int
 	// Key is the key of that operation, if it comes from the function of Client.Transact.
 	Key string
@@ -127,7 +130,7 @@ type Error struct {
 	// Current then describes the key at the time of that request.
 	Duplicate bool
 
-	kind   error // kind is the target of errors.Is for an error that has no Reason.
+	kind   error // kind is the target of errors.Is beside the kind of the Reason.
 	cause  error // cause is the error of the context that ended the operation, or of the token function.
 	unsent bool  // unsent is set if the coordinator has certainly not started the operation.
 
@@ -222,11 +225,11 @@ const errorDomain = "pairdb"
 // errNotFound is shared by all reads of absent keys, and must not be modified.
 var errNotFound = &Error{Code: codes.NotFound, Reason: "KEY_NOT_FOUND", Message: ErrKeyNotFound.Error(), Attempts: 1}
 
-// needsNewerCoordinators returns the error of calls that release 0.5.0 does not know.
-func needsNewerCoordinators(calls string) *Error {
+// needsNewerCoordinators returns the error of calls that coordinators know only since a release.
+func needsNewerCoordinators(calls, release string) *Error {
 	return &Error{
 		Code: codes.FailedPrecondition, Reason: "UPGRADE_UNFINISHED",
-		Message: calls + " need coordinators of release 0.6.0 or later",
+		Message: calls + " need coordinators of release " + release + " or later",
 	}
 }
 

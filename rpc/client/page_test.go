@@ -26,7 +26,9 @@ func TestPageHasEachMethodWithItsFields(t *testing.T) {
 		functions["tx."+method.Name] = method.Type
 	}
 
-	refused := []string{"tx.Increment.Tenant", "tx.Increment.IdempotencyKey"}
+	refused := []string{
+		"tx.Increment.Tenant", "tx.Increment.IdempotencyKey", "tx.Patch.Tenant", "tx.Patch.IdempotencyKey",
+	}
 	for name, function := range functions {
 		at := slices.IndexFunc(rows, func(row string) bool {
 			methods, _, _ := strings.Cut(row, " | ")

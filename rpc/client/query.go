@@ -180,7 +180,7 @@ func (p *queryPage) fetch(ctx context.Context, c *Client) *Error {
 	// A coordinator of release 0.5.0 knows KIND_QUERY only by its number.
 	unknownOnPipeline := err.Code == codes.InvalidArgument && strings.Contains(err.Message, "kind is 7, want")
 	if err.Code == codes.Unimplemented || unknownOnPipeline {
-		return needsNewerCoordinators("queries")
+		return needsNewerCoordinators("queries", "0.6.0")
 	}
 	return err
 }

@@ -58,8 +58,8 @@ func (tx *Tx) List(r Range) ([]Entry, error) {
 	for key, e := range tx.changed {
 		switch {
 		case !r.contains(key):
-		case tx.incremented[key]:
-			return nil, tx.fail(errIncremented(key))
+		case tx.computed[key]:
+			return nil, tx.fail(errComputed(key))
 		case e.Value != nil:
 			keys = append(keys, key)
 		case r.Limit > 0 && wider.Limit < math.MaxInt32:

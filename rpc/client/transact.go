@@ -16,7 +16,7 @@ import (
 //
 // After a conflict, the calls of one Client that read and change the same key take turns, in the order of arrival.
 // Shortly before ctx or Options.Timeout ends, a call stops trying, and fails with ErrContention and NotApplied.
-// That error also matches ErrConditionNotMet.
+// That error also matches ErrConditionNotMet, but never ErrPatchConditionNotMet.
 //
 // A run of f may see keys at different moments. So an error or a panic of f reaches the caller only after
 // verifying that the run's reads were consistent. The run's changes are then discarded. For the same reason, f must
@@ -34,7 +34,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 	for overtaken := 0; ; {
 		tx := &Tx{client: c, ctx: ctx, read: map[string]Entry{}, changed: map[string]Entry{}}
 		tx.scanned = map[Range][]Entry{}
-		tx.incremented = map[string]bool{}
+		tx.computed = map[string]bool{}
 		mixed, rejection := tx.run(f)
 		if tx.overtaken {
 			overtaken++
@@ -142,8 +142,8 @@ type Tx struct {
 	failure *Error // failure is the error of a failed read or a rejected write.
 	// overtaken is set if a value that the response to a range had no room for has changed before it was fetched.
 	overtaken bool
-	// incremented has the changed keys whose last change is an increment. Only the commit computes their values.
-	incremented map[string]bool
+	// computed has the keys whose last change is an increment or a patch. Only the commit computes their values.
+	computed map[string]bool
 }
 
 // Get returns the value of a key, including the transaction's own changes. Get fails with
@@ -162,8 +162,8 @@ func (tx *Tx) known(key string) (Entry, bool) {
 }
 
 func (tx *Tx) entry(key string) (Entry, error) {
-	if tx.incremented[key] {
-		return Entry{}, tx.fail(errIncremented(key))
+	if tx.computed[key] {
+		return Entry{}, tx.fail(errComputed(key))
 	}
 	e, known := tx.known(key)
 	if !known || e.Omitted {
@@ -238,7 +238,7 @@ func (tx *Tx) write(s Step) {
 
 func (tx *Tx) change(s Step, result Entry) {
 	tx.changed[s.Key] = result
-	tx.incremented[s.Key] = s.Kind == StepIncrement
+	tx.computed[s.Key] = s.Kind == StepIncrement || s.Kind == StepPatch
 	tx.request.Then = append(tx.request.Then, s)
 }
 
@@ -269,7 +269,7 @@ func (tx *Tx) Increment(req IncrementRequest) {
 	tx.change(step, Entry{})
 }
 
-func errIncremented(key string) *Error {
+func errComputed(key string) *Error {
 	return invalid(true,
-		fmt.Sprintf("%q is read after its increment, want the read first: the commit computes the sum", key))
+		fmt.Sprintf("%q is read after its increment or patch, want the read first: the commit computes the value", key))
 }

@@ -77,7 +77,7 @@ func (c *Client) WatchTenants(ctx context.Context, req WatchTenantsRequest) iter
 		})
 
 		if err != nil && err.Code == codes.Unimplemented {
-			err = needsNewerCoordinators("watches over many tenants")
+			err = needsNewerCoordinators("watches over many tenants", "0.6.0")
 		}
 		if err != nil {
 			yield(TenantUpdate{}, err)
