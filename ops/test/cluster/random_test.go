@@ -36,7 +36,8 @@ func TestRandomFaults(t *testing.T) {
 	}
 	eachRun(t, mostlyTogether, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
 		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants(),
-		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries(), cluster.WatchedTenants())
+		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries(), cluster.WatchedTenants(),
+		cluster.Patches(2))
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {
