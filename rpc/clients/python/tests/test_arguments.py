@@ -40,6 +40,14 @@ def calls(db: Any, connect: Connect) -> dict[str, Callable[..., Any]]:
 
         return db.transact(function if isinstance(db, Client) else awaiting, **given)
 
+    def patched(change: Callable[[], object]) -> list[str]:
+        db.put("d", {})
+        try:
+            change()
+            return [db.get("d").text]
+        finally:
+            db.delete("d")
+
     def listed(updates: Any) -> list[str]:
         keys = []
         with closing(updates):
@@ -72,6 +80,7 @@ def calls(db: Any, connect: Connect) -> dict[str, Callable[..., Any]]:
         "put": lambda **given: db.put("b", "2", **given),
         "delete": lambda **given: db.delete("b", **given),
         "increment": lambda key="b", **given: db.increment(key, **given),
+        "patch": lambda **given: patched(lambda: db.patch("d", **given)),
         "update": lambda **given: db.update("b", lambda _: "2", **given),
         "get_many": lambda **given: list(db.get_many(**given)),
         "put_many": lambda **given: db.put_many({"b": "2"}, **given),
@@ -94,10 +103,12 @@ def calls(db: Any, connect: Connect) -> dict[str, Callable[..., Any]]:
         "compare_lease": lambda fencing_token: commit(compare=[pairdb.IfLease("l", fencing_token)]),
         "step_put": lambda **given: step(Put("b", "2", **given)),
         "step_increment": lambda key="b", **given: step(pairdb.Increment(key, **given)),
+        "step_patch": lambda **given: patched(lambda: step(pairdb.Patch("d", **given))),
         "step_get_range": lambda **given: names(step(pairdb.GetRange(Range(**given))).entries),
         "step_delete_range": lambda **given: step(pairdb.DeleteRange(Range(**given))),
         "transact": lambda **given: transact(lambda tx: tx.put("b", "2"), **given),
         "tx_increment": lambda key="b", **given: transact(lambda tx: tx.increment(key, **given)),
+        "tx_patch": lambda **given: patched(lambda: transact(lambda tx: tx.patch("d", **given))),
         "tx_put": lambda **given: transact(lambda tx: tx.put("b", "2", **given)),
         "tx_range": lambda **given: names(transact(lambda tx: tx.range(**given))),
         "watch": lambda **given: listed(db.watch(**given)),
@@ -152,6 +163,7 @@ def test_every_optional_argument_is_in_the_table() -> None:
     functions |= {"step_get_range": Range, "step_delete_range": Range}
     functions |= {"tx_put": pairdb.AsyncTransaction.put, "tx_range": pairdb.AsyncTransaction.range}
     functions |= {"tx_increment": pairdb.AsyncTransaction.increment}
+    functions |= {"step_patch": pairdb.Patch, "tx_patch": pairdb.AsyncTransaction.patch}
     optional = {
         (call, name)
         for call, function in functions.items()

@@ -65,6 +65,7 @@ const commit = { ...transact, idempotencyKey };
 const remove = { ...commit, consistency, ifPresent: flag, ifVersion: version };
 const expiry = { ttl, expiresAt, keepTtl: flag };
 const counter = { by: int64, initial: int64, min: int64, max: int64, ttl };
+const edits = { where: value, set: value, remove: FIELD_LIST, add: value, append: value };
 const access = { tenant: name, token: either(text, FUNCTION), ca: pem, cert: pem, key: pem };
 
 export const FIELDS = {
@@ -80,10 +81,12 @@ export const FIELDS = {
   "range of a commit": { ...bounds, limit: positiveLimit },
   "range to delete": { ...bounds, limit: positiveLimit, end: name },
   increment: { ...commit, ...counter },
+  patch: { ...commit, ...edits },
   commit,
   transact,
   expiry,
   counter,
+  edits,
   range: { ...listing, metadata: flag, atomic: flag },
   keys: { ...listing, delimiter: text, atomic: flag },
   stats: { ...listing, delimiter: text },
@@ -108,6 +111,7 @@ export const FIELDS = {
   "put step": { put: TEXT, value, ...expiry },
   "delete step": { delete: TEXT },
   "increment step": { increment: TEXT, ...counter },
+  "patch step": { patch: TEXT, ...edits },
 };
 
 /** Returns an argument, or throws if it breaks a rule. The error shows no text, which may be a secret. */

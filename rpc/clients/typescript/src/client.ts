@@ -9,6 +9,7 @@ import type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Writte
 import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptions, withLease } from "./lease.js";
 import { Mirror, type MirrorOptions } from "./mirror.js";
 import type { CallOptions, ClientOptions, KeyOptions, WriteOptions } from "./options.js";
+import { EncodedPatch, type Patch, type Sums } from "./patch.js";
 import { count, query, queryPage } from "./query.js";
 import type { CountOptions, QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
 import { createTenant, deleteTenant, getTenant, getTenantLimits, listTenants, setTenantLimits } from "./tenants.js";
@@ -75,6 +76,21 @@ export class Client implements Disposable {
   async increment(key: string, options: IncrementOptions & WriteOptions = {}): Promise<bigint> {
     const { by, initial, min, max, ttl, ...rest } = checked("increment", options, arguments[2]);
     return increment(this.#transport, { increment: key, by, initial, min, max, ttl }, rest);
+  }
+
+  /**
+   * Changes some fields of a JSON object, and returns the sums of `add`. All other fields stay, and so does the expiry.
+   * Fails with `CONDITION_NOT_MET` if the key is absent or `where` does not hold, and with `NOT_A_NUMBER` if a value
+   * has the wrong type. Nothing changes then.
+   *
+   * @example
+   * await db.patch("stock/7", { where: { left: op({ ">": 0 }) }, add: { left: -1 }, set: { "buyer.name": "Ada" } });
+   */
+  async patch(key: string, options: Patch & WriteOptions): Promise<Sums> {
+    const { where, set, remove, add, append, ...rest } = checked("patch", options, arguments[2]);
+    const step = new EncodedPatch(expect("the key", key), { where, set, remove, add, append });
+    const { results } = await commit(this.#transport, { then: [step] }, rest);
+    return results[0]!.sums!;
   }
 
   /**

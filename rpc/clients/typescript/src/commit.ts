@@ -3,6 +3,7 @@ import { invalid } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
 import type { RangeOptions } from "./keys.js";
 import type { Expiry, WriteOptions } from "./options.js";
+import { decodeSums, EncodedPatch, type Patch, type Sums } from "./patch.js";
 import type { Transport } from "./transport.js";
 import type { Entry, EntryBody, Value, Values } from "./value.js";
 
@@ -34,6 +35,7 @@ export type Step =
   | { delete: string }
   | { getRange: KeyRange; values?: boolean | undefined }
   | { deleteRange: KeyRange }
+  | ({ patch: string } & Patch)
   | Increment;
 
 type Increment = { increment: string } & IncrementOptions;
@@ -67,6 +69,8 @@ export interface StepResult {
    * A transaction fails with `INVALID_REQUEST` instead of omitting a value that it deletes or overwrites.
    */
   omitted: boolean;
+  /** The sums of a `patch`. No other step has this field. */
+  sums?: Sums;
   /** What a `getRange` has found. Only the steps of ranges have this field and the following ones. */
   entries?: RangeEntry[];
   /** The range's version, for a comparison. It is empty if an earlier step has changed the range. */
@@ -88,7 +92,7 @@ interface RangeBody {
 
 interface CommittedBody {
   matched: boolean;
-  results: (EntryBody & RangeBody & { absent: boolean; value_omitted: boolean })[];
+  results: (EntryBody & RangeBody & { absent: boolean; value_omitted: boolean; sums?: Record<string, string> })[];
   is_duplicate: boolean;
 }
 
@@ -105,6 +109,7 @@ export async function commit(transport: Transport, program: Program, options: Wr
     const { matched, results, is_duplicate: duplicate } = readJson<CommittedBody>(response);
     const decode = ({ kind, key, include_values }: EncodedStep, i: number): StepResult => {
       if (key === undefined) return decodeRange(values, results[i]!, !include_values);
+      if (kind === "KIND_PATCH") return { entry: undefined, omitted: false, sums: decodeSums(results[i]!.sums) };
       const { absent, value_omitted: omitted, ...body } = results[i]!;
       const hasValue = (kind === "KIND_READ" || kind === "KIND_INCREMENT") && !absent && !omitted;
       return { entry: hasValue ? values.entry(key, body) : undefined, omitted };
@@ -116,7 +121,8 @@ export async function commit(transport: Transport, program: Program, options: Wr
   const call = () => ({ op: "transact", transaction });
   const range = [...compare, ...then, ...otherwise].find((part) => part.range)?.range;
   const subject = contends[0] ?? (range && (range.prefix || range.start || ""));
-  const request = { path: "transactions", guard, subject, contends, body, call, write, read };
+  const since = [...then, ...otherwise].some((step) => step.kind === "KIND_PATCH") ? "0.7.0" : undefined;
+  const request = { path: "transactions", since, guard, subject, contends, body, call, write, read };
   return transport.send({ method: "POST", ...request }, options);
 }
 
@@ -180,17 +186,20 @@ function encodeComparison(values: Values, given: Comparison): Encoded {
 }
 
 type EncodedStep = Encoded & {
-  kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT" | `${"READ" | "DELETE"}_RANGE`}`;
+  kind: `KIND_${"READ" | "WRITE" | "DELETE" | "INCREMENT" | "PATCH" | `${"READ" | "DELETE"}_RANGE`}`;
 };
 
-const VERBS = ["get", "put", "delete", "increment", "getRange", "deleteRange"] as const;
+const VERBS = ["get", "put", "delete", "increment", "patch", "getRange", "deleteRange"] as const;
 
 function encodeStep(values: Values, given: Step): EncodedStep {
+  // The kind comes first, so that an older coordinator's refusal names it, and not the field.
+  if (given instanceof EncodedPatch) return { kind: "KIND_PATCH", key: given.patch, patch: given.text };
   const verb = VERBS.find((each) => each in Object(given));
   if (!verb) throw invalid(`a step has none of ${VERBS.join(", ")}`);
   const step = checked(`${verb} step`, given);
   if ("get" in step) return { kind: "KIND_READ", key: step.get };
   if ("delete" in step) return { kind: "KIND_DELETE", key: step.delete };
+  if ("patch" in step) return encodeStep(values, new EncodedPatch(step.patch, step));
   if ("deleteRange" in step)
     return { kind: "KIND_DELETE_RANGE", range: encodeRange(checkedDeletion(step.deleteRange)) };
   if ("getRange" in step) {

@@ -13,8 +13,8 @@ export interface Request<T> {
   method: "GET" | "PUT" | "POST" | "DELETE";
   /** The path below the client's tenant, unless it begins with a slash. */
   path: string;
-  /** The release that has added the route, if a coordinator may still lack it. */
-  since?: string;
+  /** The release that has added the route or a kind of step, if a coordinator may still lack it. */
+  since?: string | undefined;
   query?: Record<string, string | number | boolean | undefined>;
   headers?: Record<string, string | undefined>;
   /** A string is JSON. */

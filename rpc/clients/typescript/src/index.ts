@@ -19,6 +19,7 @@ export type { Lease, LeaseHolder, LeaseOptions } from "./lease.js";
 export type { Mirror, MirrorOptions } from "./mirror.js";
 export type * from "./options.js";
 export { type KeyPart, keyPrefix, makeKey, splitKey, Tag } from "./parts.js";
+export type { Patch, Sums } from "./patch.js";
 export type { CountOptions, QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
 export type { CreateTenantOptions, Limit, Limits, PartitionRule, Tenant, TenantLimits } from "./tenants.js";
 export type { Transaction, TransactOptions } from "./transact.js";

@@ -12,6 +12,7 @@ import {
 import { amend, hasReason, invalid, PairDBError } from "./errors.js";
 import { get, type KeysOptions, order } from "./keys.js";
 import type { CallOptions, Expiry, Idempotence } from "./options.js";
+import { EncodedPatch, type Patch } from "./patch.js";
 import { backoff, type Scope } from "./scope.js";
 import { Semaphore } from "./semaphore.js";
 import { slackOf, type Transport } from "./transport.js";
@@ -47,6 +48,12 @@ export interface Transaction {
    * so a later `get` or `range` of the key fails with `INVALID_REQUEST`.
    */
   increment(key: string, options?: IncrementOptions): void;
+  /**
+   * Changes some fields of a JSON object at the commit. The key is not read, so its other writers cause no conflict.
+   * If the step fails, `transact` fails as `Client.patch` would, changes nothing, and makes no other run. The new value
+   * is unknown until the commit, so a later `get` or `range` of the key fails with `INVALID_REQUEST`.
+   */
+  patch(key: string, patch: Patch): void;
 }
 
 class Run implements Transaction {
@@ -57,8 +64,8 @@ class Run implements Transaction {
   overtaken = false;
   readonly #reads = new Map<string, Promise<Entry | undefined>>();
   readonly #changes = new Map<string, Entry | undefined>();
-  /** The changed keys whose values only the commit computes. */
-  readonly #incremented = new Set<string>();
+  /** The changed keys whose values only the commit computes, with their last changes. */
+  readonly #computed = new Map<string, "increment" | "patch">();
   readonly #scans = new Map<string, Promise<RangeEntry[]>>();
   /** The entries whose versions the comparison of a range covers. */
   readonly #listed = new Map<string, RangeEntry>();
@@ -76,7 +83,7 @@ class Run implements Transaction {
 
   get(key: string, ...surplus: unknown[]): Promise<Entry | undefined> {
     this.#check(surplus);
-    if (this.#incremented.has(key)) return this.#track(Promise.reject(unknownSum(key)));
+    if (this.#computed.has(key)) return this.#track(Promise.reject(this.#unknownValue(key)));
     if (this.#changes.has(key)) return Promise.resolve(this.#changes.get(key));
     return this.#read(key);
   }
@@ -108,8 +115,8 @@ class Run implements Transaction {
     if (limit === 0) return [];
     this.#prefix ||= range.prefix;
     const covers = (key: string) => key.startsWith(prefix) && order(key, start) >= 0 && (!end || order(key, end) < 0);
-    const incremented = [...this.#incremented].find(covers);
-    if (incremented !== undefined) throw unknownSum(incremented);
+    const computed = [...this.#computed.keys()].find(covers);
+    if (computed !== undefined) throw this.#unknownValue(computed);
     const own = new Map([...this.#changes].filter(([key]) => covers(key)));
     const written = [...own.keys()].filter((key) => own.get(key));
     const wider = { ...range, limit: limit && limit + own.size - written.length };
@@ -141,21 +148,33 @@ class Run implements Transaction {
     const keepTtl = this.#reads.has(key) || this.#changes.has(key);
     this.steps.push({ put: key, value: bytes, ...(expiry === undefined ? { keepTtl } : checked("expiry", expiry)) });
     this.#changes.set(key, this.values.entry(key, { value: bytes }));
-    this.#incremented.delete(key);
+    this.#computed.delete(key);
   }
 
   delete(key: string, ...surplus: unknown[]): void {
     this.#check(surplus);
     this.steps.push({ delete: key });
     this.#changes.set(key, undefined);
-    this.#incremented.delete(key);
+    this.#computed.delete(key);
   }
 
   increment(key: string, options: IncrementOptions = {}, ...surplus: unknown[]): void {
     this.#check(surplus);
     this.steps.push({ increment: expect("the key", key), ...checked("counter", options) });
     this.#changes.set(key, undefined);
-    this.#incremented.add(key);
+    this.#computed.set(key, "increment");
+  }
+
+  patch(key: string, patch: Patch, ...surplus: unknown[]): void {
+    this.#check(surplus);
+    this.steps.push(new EncodedPatch(expect("the key", key), checked("edits", patch)));
+    this.#changes.set(key, undefined);
+    this.#computed.set(key, "patch");
+  }
+
+  #unknownValue(key: string): PairDBError {
+    const text = `${JSON.stringify(key)} is read after its ${this.#computed.get(key)}`;
+    return invalid(`${text}, want the read first: the commit computes the value`);
   }
 
   /** Returns the first prefix that the run has listed, or the first key that it has read and changed, or only read. */
@@ -299,16 +318,11 @@ function conflictPause(conflicts: number, run: number, left: number): number {
   return backoff(conflicts, Math.max(run, 1), longest);
 }
 
-function unknownSum(key: string): PairDBError {
-  return invalid(
-    `${JSON.stringify(key)} is read after its increment, want the read first: the commit computes the sum`,
-  );
-}
-
-/** Adds the key to the error of an increment, because the caller of `transact` does not know the steps' indexes. */
+/** Adds the key to the error of a step, because the caller of `transact` does not know the steps' indexes. */
 function withKey(error: unknown, steps: Step[]): unknown {
-  if (!hasReason(error, "OUT_OF_BOUNDS", "NOT_A_NUMBER")) return error;
+  if (!hasReason(error, "CONDITION_NOT_MET", "OUT_OF_BOUNDS", "NOT_A_NUMBER")) return error;
   const step = steps[error.step ?? -1];
+  if (step && "patch" in step) return amend(error, { key: step.patch }); // The message has the key already.
   if (!step || !("increment" in step)) return error;
   const key = step.increment;
   return new PairDBError(error.reason, `key ${JSON.stringify(key)}: ${error.message}`, { ...error, key });

@@ -24,6 +24,8 @@ const MAX_SHARED_BODY = 64 << 10;
 const SILENCE = 3000;
 /** The slowest transfer that does not count as silence. */
 const BYTES_PER_MILLISECOND = 1000;
+/** How an older coordinator refuses a route, and a kind of step. */
+const UNKNOWN_CALL = /^no such route|^invalid request: proto:.* invalid value for enum field kind/;
 const NO_TENANT = "; the client has no tenant, so it uses the tenant default";
 
 /** The milliseconds between the moments at which bulk jobs retry, and over which each such round is spread. */
@@ -210,7 +212,7 @@ export class Transport {
       if (!reply) return undefined;
       if (reply.follow) coordinators.contention.report(contends, reply.follow);
       if (reply.error?.late_stamp) connections.stamps.pause();
-      if (request.since && reply.error?.message.startsWith("no such route")) {
+      if (request.since && UNKNOWN_CALL.test(reply.error?.message ?? "")) {
         if (request.stream) call.tooOld = new Set(call.tooOld).add(coordinator);
         const message = `the call needs ${request.since}, but ${coordinator.url} is older`;
         throw new PairDBError("UPGRADE_UNFINISHED", message, { outcome: "not_applied" });

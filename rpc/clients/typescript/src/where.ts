@@ -44,7 +44,7 @@ export function op(conditions: Conditions): Operators {
 }
 
 export function encodeWhere(where: Where): string {
-  return encodeObject(expect("where", where, FIELDS), encodeField);
+  return encodeObject("where", expect("where", where, FIELDS), encodeField);
 }
 
 function encodeField(field: string, condition: unknown): string {
@@ -56,22 +56,22 @@ function encodeField(field: string, condition: unknown): string {
 
   // A request's JSON can have an object or null in the place of text. Either would match other people's keys.
   if (!(condition instanceof Operators)) return encodeOperand(expect(what, condition, BARE));
-  return encodeObject(condition.conditions, (operator, value) => {
+  return encodeObject("where", condition.conditions, (operator, value) => {
     if (operator !== "in") return encodeOperand(value);
     // Unlike map, Array.from visits the holes of an array.
     return `[${Array.from(expect(what, value as unknown[], LIST), encodeOperand).join()}]`;
   });
 }
 
-function encodeObject(object: object, encode: (name: string, value: unknown) => string): string {
+export function encodeObject(what: string, object: object, encode: (name: string, value: unknown) => string): string {
   const members = Object.entries(object).map(([name, value]) => {
-    return `${JSON.stringify(expect("where: a name", name))}:${encode(name, value)}`;
+    return `${JSON.stringify(expect(`${what}: a name`, name))}:${encode(name, value)}`;
   });
   return `{${members.join()}}`;
 }
 
 /** Reports whether `Object.entries` shows all of a value: it has no class, no symbols and no hidden fields. */
-function isPlain(value: any): value is object {
+export function isPlain(value: any): value is object {
   if (tagOf(value) !== "Object") return false;
   const parent = Object.getPrototypeOf(value);
   const inherits = parent && (Object.getPrototypeOf(parent) || Object.keys(parent).length > 0);

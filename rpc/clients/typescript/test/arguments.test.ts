@@ -38,6 +38,16 @@ async function listed(updates: AsyncIterable<WatchUpdate>): Promise<string[]> {
   return keys.sort();
 }
 
+async function patched(change: () => Promise<unknown>): Promise<string[]> {
+  await db.put("d", {});
+  try {
+    await change();
+    return [(await db.get("d"))!.text()];
+  } finally {
+    await db.delete("d");
+  }
+}
+
 /** The calls of the table. Those that read return a list of words. */
 const CALLS: Record<string, (given: any) => Promise<unknown>> = {
   client: async (given) => names([await cluster.connect(given).get("b")]),
@@ -46,6 +56,7 @@ const CALLS: Record<string, (given: any) => Promise<unknown>> = {
   put: (given) => db.put("b", "2", given),
   delete: (given) => db.delete("b", given),
   increment: ({ key = "b", ...given }) => db.increment(key, given),
+  patch: (given) => patched(() => db.patch("d", given)),
   update: (given) => db.update("b", () => "2", given),
   get_many: async ({ keys, ...given }) => [...(await db.getMany(keys, given)).keys()],
   put_many: (given) => db.putMany({ b: "2" }, given),
@@ -68,10 +79,12 @@ const CALLS: Record<string, (given: any) => Promise<unknown>> = {
   compare_lease: (given) => commit({ compare: [{ lease: "l", ...given }] }),
   step_put: (given) => step({ put: "b", value: "2", ...given }),
   step_increment: ({ key = "b", ...given }) => step({ increment: key, ...given }),
+  step_patch: (given) => patched(() => step({ patch: "d", ...given })),
   step_get_range: async (range) => names((await step({ getRange: range })).entries!),
   step_delete_range: (range) => step({ deleteRange: range }),
   transact: (given) => db.transact((tx) => tx.put("b", "2"), given),
   tx_increment: ({ key = "b", ...given }) => db.transact((tx) => tx.increment(key, given)),
+  tx_patch: (given) => patched(() => db.transact((tx) => tx.patch("d", given))),
   tx_put: (given) => db.transact((tx) => tx.put("b", "2", given)),
   tx_range: async (range) => names(await db.transact((tx) => tx.range(range))),
   lease: (given) => db.lease("l", () => {}, given),

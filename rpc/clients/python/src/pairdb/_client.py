@@ -18,11 +18,13 @@ from ._driver import Driver, T
 from ._entry import Duration, Entry, seconds
 from ._help import describe, internal, name_methods, result_of
 from ._lease import AsyncLease
+from ._patch import Deltas, Edits, Removals
 from ._pool import Pool
 from ._session import Consistency, Session
 from ._tokens import Token, Tokens
 from ._transact import AsyncTransaction
 from ._watch import Mirror
+from ._where import Where
 
 P = ParamSpec("P")
 U = TypeVar("U")
@@ -143,6 +145,7 @@ class AsyncClient(_Base):
     put = _awaiting(_keys.put)
     delete = _awaiting(_keys.delete)
     increment = _awaiting(_commit.increment)
+    patch = _awaiting(_commit.patch)
     update = _awaiting(_transact.update)
     get_many = _awaiting(_batches.get_many)
     put_many = _awaiting(_batches.put_many)
@@ -270,6 +273,23 @@ class Transaction:
         """
         self._tx.increment(key, delta, initial=initial, min=min, max=max, ttl=ttl)
 
+    def patch(
+        self,
+        key: str,
+        *,
+        where: Where | None = None,
+        set: Edits | None = None,
+        remove: Removals | None = None,
+        add: Deltas | None = None,
+        append: Edits | None = None,
+    ) -> None:
+        """Change some fields of a JSON object at the commit. The key is not read, so other writers cause no conflict.
+
+        If the patch fails, `transact` raises what the client's `patch` would, changes nothing, and makes no other run.
+        The new value is unknown until the commit, so a later `get` or `range` of the key raises InvalidRequest.
+        """
+        self._tx.patch(key, where=where, set=set, remove=remove, add=add, append=append)
+
 
 class Lease:
     """A lease that this process holds, and renews in the background. It is safe for threads.
@@ -309,6 +329,7 @@ class Client(_Base):
     put = _blocking(_keys.put)
     delete = _blocking(_keys.delete)
     increment = _blocking(_commit.increment)
+    patch = _blocking(_commit.patch)
     update = _blocking(_transact.update)
     get_many = _blocking(_batches.get_many)
     put_many = _blocking(_batches.put_many)

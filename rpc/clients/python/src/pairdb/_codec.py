@@ -67,6 +67,11 @@ def to_json(value: object) -> bytes:
         return _with_digits(value).encode()
 
 
+def to_exact_json(value: object) -> bytes:
+    """Return the JSON of an application's value, which may have floats from `to_float`."""
+    return _with_digits(value).encode() if _has_rounded(value) else to_json(value)
+
+
 def _has_rounded(value: object) -> bool:
     """Search a value, because the module json writes any float without asking for its conversion."""
     if isinstance(value, dict):
@@ -106,7 +111,7 @@ class Codec:
         """Return the bytes to store. A value that is bytes already does not pass through the codec."""
         if isinstance(value, str):
             return value.encode()
-        return _with_digits(value).encode() if _has_rounded(value) else to_json(value)
+        return to_exact_json(value)
 
     def decode(self, data: bytes, kind: type[T]) -> T:
         """Return the result of `Entry.decode`. This codec rebuilds dataclasses, but validates nothing."""

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
 from ._arguments import check
@@ -10,7 +10,9 @@ from ._codec import Codec, base64, to_json
 from ._entry import Duration, Entry, decode_entry, whole_seconds
 from ._errors import InvalidRequest
 from ._http import Request, Response
+from ._patch import Deltas, Edits, Removals, Sums, decode_sums, encode_patch
 from ._session import Session
+from ._where import Where
 
 
 @dataclass(frozen=True)
@@ -158,6 +160,25 @@ class Increment:
 
 
 @dataclass(frozen=True)
+class Patch:
+    """Changes some fields of a JSON object as `patch` does. The result is a dict with the sums of `add`."""
+
+    key: str
+    _: KW_ONLY
+    where: Where | None = None
+    set: Edits | None = None
+    remove: Removals | None = None
+    add: Deltas | None = None
+    append: Edits | None = None
+    _text: str = field(init=False, repr=False)
+
+    def __post_init__(self) -> None:
+        check(vars(self).items())
+        # The caller may change its mappings before the commit, as in a loop of a transaction's function.
+        object.__setattr__(self, "_text", encode_patch(self.where, self.set, self.remove, self.add, self.append))
+
+
+@dataclass(frozen=True)
 class GetRange:
     """Reads a range of at most 10,000 keys. The result is a RangeResult."""
 
@@ -176,7 +197,7 @@ class DeleteRange:
 
 
 Comparison = IfAbsent | IfPresent | IfVersion | IfValue | IfEmpty | IfNotEmpty | IfRangeVersion | IfLease
-Step = Get | Put | Delete | Increment | GetRange | DeleteRange
+Step = Get | Put | Delete | Increment | Patch | GetRange | DeleteRange
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +218,7 @@ class CommitResult:
 
     matched: bool
     """Whether all comparisons held, so that `then` ran and not `otherwise`."""
-    results: list[Entry | Any | None]  # With Any for RangeResult, code without ranges needs no isinstance.
+    results: list[Entry | Any | None]  # With Any for RangeResult and sums, other code needs no isinstance.
     """One result for each step that ran. Values beyond 4 MiB in all, or 64 KiB if a step writes, are left out.
 
     `commit` raises InvalidRequest instead of leaving out a value that the transaction deletes or overwrites.
@@ -218,7 +239,7 @@ async def commit(
 ) -> CommitResult:
     """Run the steps of `then` if all comparisons hold, and else those of `otherwise`: at one moment, at most once.
 
-    Raises OutOfBounds or NotANumber, with the index in `step`, if an increment fails. No step has an effect then.
+    Raises the error of an increment or a patch that fails, with the index in `step`. No step has an effect then.
     """
     due, compare, then, otherwise = session.due(timeout), list(compare), list(then), list(otherwise)
 
@@ -242,6 +263,8 @@ async def commit(
     ranges = (part.range.prefix or part.range.start for part in compare + then + otherwise if hasattr(part, "range"))
     request.subject = request.contends[0] if request.contends else next(ranges, None)
     request.repeatable = bool(identity) or not writes
+    if any(isinstance(step, Patch) for step in then + otherwise):
+        request.since = "0.7.0"
     return await session.call(request, due, parse)
 
 
@@ -258,7 +281,9 @@ def _receipt_tag(steps: list[Step]) -> str:
     return ""
 
 
-def _decode(codec: Codec, step: Step, result: Any) -> Entry | RangeResult | None:
+def _decode(codec: Codec, step: Step, result: Any) -> Entry | RangeResult | Sums | None:
+    if isinstance(step, Patch):
+        return decode_sums(result.get("sums", {}))
     if isinstance(step, GetRange | DeleteRange):
         unasked = {} if isinstance(step, GetRange) and step.include_values else {"value_omitted": True}
         entries = [decode_entry(codec, entry["key"], entry | unasked) for entry in result.get("entries") or []]
@@ -269,6 +294,9 @@ def _decode(codec: Codec, step: Step, result: Any) -> Entry | RangeResult | None
 def _encode(codec: Codec, part: Comparison | Step, allowed: Any) -> dict[str, object]:
     if not isinstance(part, allowed):
         raise InvalidRequest(f"the transaction has {part!r:.80}, want {allowed}")
+    if isinstance(part, Patch):
+        # The kind comes first, so that an older coordinator's refusal names it, and not the field.
+        return {"kind": "KIND_PATCH", "key": part.key, "patch": part._text}
     check(vars(part).items())
     wire: dict[str, object] = dict([part._tag]) if hasattr(part, "_tag") else {}
     for name, value in vars(part).items():
@@ -328,3 +356,34 @@ async def _increment_alone(session: Session, key: str, fields: dict[str, object]
     body = to_json({name: value for name, value in fields.items() if name != "kind"})
     request = Request("POST", "increments", body=body, writes=True, contends=[key], subject=key)
     return await session.call(request, due, parse)
+
+
+async def patch(
+    session: Session,
+    key: str,
+    *,
+    where: Where | None = None,
+    set: Edits | None = None,
+    remove: Removals | None = None,
+    add: Deltas | None = None,
+    append: Edits | None = None,
+    idempotency_key: str | None = None,
+    idempotent: bool | None = None,
+    timeout: Duration | None = None,
+) -> Sums:
+    """Change some fields of a JSON object, at most once, and return the new number in each field of `add`.
+
+        db.patch("stock/7", where={"left": op({">": 0})}, add={"left": -1}, set={"buyer.name": "Ada"})
+
+    A patch has 1 to 64 edits, which must not overlap. All other fields stay, and so does the expiry time.
+    Values become JSON as with the default codec. `add` is exact, and a sum is an int, or with a fraction a Decimal.
+    `append` adds one element to an array.
+
+    Raises ConditionNotMet if the key is absent or `where` does not hold, and NotANumber if a value has the wrong type.
+    Nothing changes then.
+    """
+    step = Patch(key, where=where, set=set, remove=remove, add=add, append=append)
+    done = await commit(session, then=[step], idempotency_key=idempotency_key, idempotent=idempotent, timeout=timeout)
+    (sums,) = done.results
+    assert isinstance(sums, dict)
+    return sums

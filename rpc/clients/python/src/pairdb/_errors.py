@@ -45,7 +45,7 @@ class InvalidRequest(PairDBError, ValueError):
 
 
 class ConditionNotMet(PairDBError):
-    """The key is not as the condition requires."""
+    """The key is not as the condition requires, or the key of a patch is absent."""
 
     reason = "CONDITION_NOT_MET"
     version: str | None = None
@@ -53,13 +53,16 @@ class ConditionNotMet(PairDBError):
 
 
 class OutOfBounds(PairDBError):
-    """The result of an increment would be outside its bounds, or need more than 64 bits."""
+    """The result of an increment would be outside its bounds, or need more than 64 bits.
+
+    Or a number in a patch's sum has too many digits.
+    """
 
     reason = "OUT_OF_BOUNDS"
 
 
 class NotANumber(PairDBError):
-    """The value to increment is not a decimal number."""
+    """The value to increment is not a decimal number, or a value has the wrong type for its patch."""
 
     reason = "NOT_A_NUMBER"
 

@@ -57,7 +57,7 @@ class Request:
     short_listing: bool = False
     """Whether the request is for a page of keys that may share a request with other calls."""
     since: str = ""
-    """The release that has added the route, if a coordinator may still lack it."""
+    """The release that has added the route or a kind of step, if a coordinator may still lack it."""
     streams: str = ""
     """The content type of a response that is read as a Stream."""
     wait: float = 0

@@ -4,6 +4,7 @@ import logging
 import math
 import os
 import random
+import re
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -38,6 +39,8 @@ Consistency = Literal["one", "quorum", "all"]
 log = logging.getLogger("pairdb")
 
 _MAX_PATIENCE_SECONDS = 3
+# How an older coordinator refuses a route, and a kind of step.
+_UNKNOWN_CALL = re.compile("^no such route|^invalid request: proto:.* invalid value for enum field kind")
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
 
 
@@ -276,7 +279,7 @@ class Session:
             uses_default = self.tenant is None and not request.path.startswith("/")
             if uses_default and error.reason in ("FORBIDDEN", "TENANT_NOT_FOUND"):
                 error.args = (f'{error.args[0]}; the client was given no tenant, so it uses "default"',)
-            if request.since and error.args[0].startswith("no such route"):
+            if request.since and _UNKNOWN_CALL.search(error.args[0]):
                 too_old = error_for("UPGRADE_UNFINISHED", f"the call needs {request.since}, but {address.url} is older")
                 too_old.outcome = "not_applied"
                 raise too_old from error

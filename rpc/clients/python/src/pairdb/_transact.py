@@ -16,6 +16,7 @@ from ._commit import (
     IfRangeVersion,
     IfVersion,
     Increment,
+    Patch,
     Put,
     Range,
     RangeResult,
@@ -24,11 +25,22 @@ from ._commit import (
 )
 from ._driver import T
 from ._entry import Duration, Entry
-from ._errors import Contention, Forbidden, InvalidRequest, LeaseLost, NotANumber, OutOfBounds, PairDBError
+from ._errors import (
+    ConditionNotMet,
+    Contention,
+    Forbidden,
+    InvalidRequest,
+    LeaseLost,
+    NotANumber,
+    OutOfBounds,
+    PairDBError,
+)
 from ._help import internal
 from ._interruptions import raise_if_interruption
 from ._keys import read
+from ._patch import Deltas, Edits, Removals
 from ._session import Session, backoff, slack
+from ._where import Where
 
 # How many runs may find that a range is too large to be read beside its writers. Each downloads the range again.
 _MAX_OVERTAKEN = 3
@@ -46,7 +58,7 @@ class AsyncTransaction:
         self._session, self._due, self._idempotent = session, due, idempotent
         self._read: dict[str, Entry | None] = {}
         self._changed: dict[str, Entry | None] = {}
-        self._incremented: set[str] = set()  # The changed keys whose values only the commit computes.
+        self._computed: dict[str, Increment | Patch] = {}  # The changed keys whose values only the commit knows.
         self._scanned: dict[Range, list[Entry]] = {}
         self._compare: list[Comparison] = []
         self._steps: list[Step] = []
@@ -57,8 +69,8 @@ class AsyncTransaction:
     async def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
         check([("key", key)])
-        if key in self._incremented:
-            raise self._unknown_sum(key)
+        if key in self._computed:
+            raise self._unknown_value(key)
         if key in self._changed:
             return self._changed[key]
         listed = self._read.get(key)
@@ -84,8 +96,8 @@ class AsyncTransaction:
         wanted = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
         if limit == 0:
             return []
-        if incremented := next(filter(wanted._covers, self._incremented), None):
-            raise self._unknown_sum(incremented)
+        if computed := next(filter(wanted._covers, self._computed), None):
+            raise self._unknown_value(computed)
         own = {key: entry for key, entry in self._changed.items() if wanted._covers(key)}
         stored = await self._scan(replace(wanted, limit=limit and limit + list(own.values()).count(None)))
         keys = [key for key in own.keys() | {entry.key for entry in stored} if own.get(key, True)]
@@ -151,23 +163,41 @@ class AsyncTransaction:
         check(vars(step).items())
         self._change(step, None)
 
-    def _unknown_sum(self, key: str) -> PairDBError:
+    def patch(
+        self,
+        key: str,
+        *,
+        where: Where | None = None,
+        set: Edits | None = None,
+        remove: Removals | None = None,
+        add: Deltas | None = None,
+        append: Edits | None = None,
+    ) -> None:
+        """Change some fields of a JSON object at the commit. The key is not read, so other writers cause no conflict.
+
+        If the patch fails, `transact` raises what the client's `patch` would, changes nothing, and makes no other run.
+        The new value is unknown until the commit, so a later `get` or `range` of the key raises InvalidRequest.
+        """
+        self._change(Patch(key, where=where, set=set, remove=remove, add=add, append=append), None)
+
+    def _unknown_value(self, key: str) -> PairDBError:
         """End the transaction, and return its error."""
-        text = f"{key!r} is read after its increment, want the read first: the commit computes the sum"
+        change = "patch" if isinstance(self._computed[key], Patch) else "increment"
+        text = f"{key!r} is read after its {change}, want the read first: the commit computes the value"
         self._failure = InvalidRequest(text)
         return self._failure
 
-    def _change(self, step: Put | Delete | Increment, entry: Entry | None) -> None:
+    def _change(self, step: Put | Delete | Increment | Patch, entry: Entry | None) -> None:
         if self._ended:
             error: PairDBError = InvalidRequest("the transaction's function has returned, so the change would be lost")
             error.outcome = None  # The transaction may have committed by now.
             raise error
         self._steps.append(step)
         self._changed[step.key] = entry
-        if isinstance(step, Increment):
-            self._incremented.add(step.key)
+        if isinstance(step, Increment | Patch):
+            self._computed[step.key] = step
         else:
-            self._incremented.discard(step.key)
+            self._computed.pop(step.key, None)
 
     async def _commit(self, steps: list[Step]) -> bool:
         """Run the steps if everything that was read is still current, and report whether it was."""
@@ -180,9 +210,11 @@ class AsyncTransaction:
             if error.outcome == "in_doubt" or await self._send([]):
                 raise
             return False
-        except (OutOfBounds, NotANumber) as error:  # The caller does not know the indexes of the steps.
-            if error.step is not None and isinstance(step := steps[error.step], Increment):
+        except (ConditionNotMet, OutOfBounds, NotANumber) as error:  # The caller does not know the steps' indexes.
+            step = None if error.step is None else steps[error.step]
+            if isinstance(step, Increment | Patch):
                 error.key = step.key
+            if isinstance(step, Increment):  # The text about a patch has the key already.
                 error.args = (f"key {step.key!r}: {error.args[0]}",)
             raise
 

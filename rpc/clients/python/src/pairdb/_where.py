@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from ._codec import Codec, to_json
+from ._codec import to_exact_json, to_json
 from ._errors import InvalidRequest
 from ._interruptions import raise_if_interruption
 
@@ -46,14 +46,14 @@ def encode_where(where: Where) -> bytes:
     members = []
     for field, condition in where.items():
         try:
-            members.append(_member(field, _condition(condition)))
+            members.append(member(field, _condition(condition)))
         except (ValueError, OverflowError) as error:
             raise_if_interruption(error)
             raise InvalidRequest(f"where: the field {field!r:.80}: {error}") from None
     return b"{%b}" % b",".join(members)
 
 
-def _member(name: object, value: bytes) -> bytes:
+def member(name: object, value: bytes) -> bytes:
     if not isinstance(name, str):
         raise ValueError(f"a name has the type {type(name).__name__}, want a string")
     return b"%b:%b" % (to_json(name), value)
@@ -72,7 +72,7 @@ def _condition(condition: object) -> bytes:
 
 
 def _operators(operands: Mapping[str, object]) -> bytes:
-    members = [_member(name, _values(given) if name == "in" else _value(given)) for name, given in operands.items()]
+    members = [member(name, _values(given) if name == "in" else _value(given)) for name, given in operands.items()]
     return b"{%b}" % b",".join(members)
 
 
@@ -87,7 +87,7 @@ def _value(value: object) -> bytes:
         case str() | int() | date() | UUID() | None:
             return to_json(value)
         case float() if math.isfinite(value):
-            return Codec().encode(value)  # A float from `Entry.json` must equal the number that it came from.
+            return to_exact_json(value)  # A float from `Entry.json` must equal the number that it came from.
         case Decimal() if value.is_finite():
             return to_json(value)
         case float() | Decimal():

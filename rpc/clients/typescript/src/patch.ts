@@ -1,0 +1,75 @@
+// A patch as JSON, and its sums. The coordinator checks the paths, and applies the patch.
+
+import { expect, type Rule } from "./arguments.js";
+import { invalid, type PairDBError } from "./errors.js";
+import { stringify } from "./json.js";
+import type { Value } from "./value.js";
+import { encodeObject, encodeWhere, isPlain, type Where } from "./where.js";
+
+/**
+ * Changes some fields of a JSON object, such as `status` or `address.city`. It has 1 to 64 edits, which must not
+ * overlap. Values become JSON without the client's codec. An explicit `undefined` is an error.
+ */
+export interface Patch {
+  /** Conditions as in a query. */
+  where?: Where;
+  set?: Readonly<Record<string, Value>>;
+  remove?: readonly string[];
+  /** Adds exactly, in decimals. A missing field and null count as 0. */
+  add?: Readonly<Record<string, number | bigint>>;
+  /** Adds one element to each array. A missing field and null count as an empty array. */
+  append?: Readonly<Record<string, Value>>;
+}
+
+/** The new number in each field of `add`: an integer as a bigint, and any other as exact text, such as `"2.10"`. */
+export type Sums = Record<string, bigint | string>;
+
+const EDITS: Rule = ['a plain object that maps fields to values, such as { "address.zip": 1 }', isPlain];
+// A larger number may have been rounded already.
+const DELTA: Rule = [
+  "a bigint, or a number in the range of safe integers",
+  (v) => typeof v === "bigint" || (typeof v === "number" && Math.abs(v) <= Number.MAX_SAFE_INTEGER),
+];
+
+/** A step whose patch is text already, so that later changes of the caller's objects do not reach it. */
+export class EncodedPatch {
+  readonly text: string;
+
+  constructor(
+    /** The key, as in any patch step. */
+    readonly patch: string,
+    { where, set, remove, add, append }: Patch,
+  ) {
+    const parts: string[] = [];
+    if (where !== undefined) parts.push(`"where":${encodeWhere(where)}`);
+    if (set !== undefined) parts.push(encodeEdits("set", set, encodeValue));
+    if (remove !== undefined) parts.push(`"remove":${JSON.stringify(remove)}`);
+    if (add !== undefined) parts.push(encodeEdits("add", add, encodeDelta));
+    if (append !== undefined) parts.push(encodeEdits("append", append, encodeValue));
+    this.text = `{${parts.join()}}`;
+  }
+}
+
+function encodeEdits(operator: string, edits: object, encode: (what: string, value: unknown) => string): string {
+  const encodeField = (field: string, value: unknown) =>
+    encode(`${operator}: the value for the field ${JSON.stringify(field)}`, value);
+  return `"${operator}":${encodeObject(operator, expect(operator, edits, EDITS), encodeField)}`;
+}
+
+function encodeValue(what: string, value: unknown): string {
+  try {
+    return stringify(value);
+  } catch (error) {
+    const { message, cause } = error as PairDBError;
+    throw invalid(`${what}: ${cause ?? message}; want plain data, or an object with toJSON`, cause);
+  }
+}
+
+function encodeDelta(what: string, delta: unknown): string {
+  return String(expect(what, delta, DELTA));
+}
+
+export function decodeSums(sums: Record<string, string> = {}): Sums {
+  const exact = (text: string) => (/^-?\d+$/.test(text) ? BigInt(text) : text);
+  return Object.fromEntries(Object.entries(sums).map(([field, text]) => [field, exact(text)]));
+}
