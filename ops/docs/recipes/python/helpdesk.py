@@ -100,12 +100,11 @@ def change_ticket(number: int) -> Json:
     if "status" in changes and changes["status"] not in STATUSES:
         abort(400, "The status is unknown.")
 
-    def change(old: pairdb.Entry | None) -> Json:
-        if old is None:
-            abort(404)
-        return {**old.json(), **changes}
-
-    return customer().update(make_key("ticket", number), change)
+    try:
+        customer().patch(make_key("ticket", number), set=changes)
+    except pairdb.ConditionNotMet:
+        abort(404)
+    return changes
 
 
 @app.get("/tickets")
@@ -145,13 +144,8 @@ def failed(error: pairdb.PairDBError) -> tuple[Json, int]:
 
 async def mark_overdue(jobs_client: pairdb.AsyncClient, job: Job) -> None:
     """Mark a ticket that is still open. A job can run twice, which does no harm here."""
-
-    async def mark(tx: pairdb.AsyncTransaction) -> None:
-        entry = await tx.get(job.body)
-        if entry and entry.json()["status"] == "open":
-            tx.put(entry.key, entry.json() | {"overdue": True})
-
-    await jobs_client.for_tenant(job.tenant).transact(mark)
+    with suppress(pairdb.ConditionNotMet):  # The ticket is gone, or no longer open.
+        await jobs_client.for_tenant(job.tenant).patch(job.body, where={"status": "open"}, set={"overdue": True})
 
 
 async def run_worker() -> None:

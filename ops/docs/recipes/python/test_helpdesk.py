@@ -56,7 +56,8 @@ def open_tickets(browser: FlaskClient, *changes: dict[str, str]) -> None:
     """Open a ticket for each of the changes, and apply that change."""
     for change in changes:
         number = browser.post("/tickets", data={"subject": "Printer"}).get_json()["number"]
-        assert browser.patch(f"/tickets/{number}", data=change).status_code == 200
+        if change:
+            assert browser.patch(f"/tickets/{number}", data=change).status_code == 200
 
 
 def listed(browser: FlaskClient, **filters: str) -> list[int]:
@@ -114,6 +115,7 @@ def test_the_list_has_filters_and_pages_with_a_node_down(pairdb_cluster: Cluster
 def test_bad_input_is_refused(browser: FlaskClient) -> None:
     open_tickets(browser, {})
     assert browser.patch("/tickets/1", data={"status": "lost"}).status_code == 400
+    assert browser.patch("/tickets/1", data={}).status_code == 400
     assert browser.get("/tickets?cursor=forged").status_code == 400
 
 
@@ -130,7 +132,9 @@ def test_a_lost_response_opens_one_ticket(pairdb_cluster: Cluster, browser: Flas
 
 def test_a_change_keeps_the_fields_of_newer_code(client: Client, tenant: str, browser: FlaskClient) -> None:
     client.for_tenant(tenant).put(make_key("ticket", 1), {"status": "open", "priority": "high"})
-    assert browser.patch("/tickets/1", data={"status": "closed"}).get_json() == {"status": "closed", "priority": "high"}
+    browser.patch("/tickets/1", data={"status": "closed"})
+    (entry,) = client.for_tenant(tenant).range("ticket/")
+    assert entry.json() == {"status": "closed", "priority": "high"}
 
 
 def test_the_dashboard_counts(browser: FlaskClient) -> None:
