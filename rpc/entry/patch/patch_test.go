@@ -165,6 +165,7 @@ func TestMalformedPatchesShowARightForm(t *testing.T) {
 	for i := range patch.MaxEdits + 1 {
 		many = append(many, fmt.Sprintf(`"f%d"`, i))
 	}
+	deep := strings.Repeat("[", 1001) + strings.Repeat("]", 1001)
 	for text, want := range map[string]string{
 		``:                                  `want one such as {"set"`,
 		`{"set":{"a":1}`:                    `no valid JSON object`,
@@ -186,8 +187,8 @@ func TestMalformedPatchesShowARightForm(t *testing.T) {
 		`{"where":null,"set":{"a":1}}`:      `where is no valid JSON object`,
 		`{"where":{"a":[1]},"set":{"a":1}}`: `where: the condition "=" of the field "a"`,
 
-		`{"remove":[` + strings.Join(many, ",") + `]}`:                                `too many edits, want at most 64`,
-		`{"set":{"a":` + strings.Repeat("[", 1001) + strings.Repeat("]", 1001) + `}}`: `"a" is nested too deeply`,
+		`{"remove":[` + strings.Join(many, ",") + `]}`: `too many edits, want at most 64`,
+		`{"set":{"a":` + deep + `}}`:                   `"a" is nested too deeply`,
 	} {
 		_, err := patch.Parse(text)
 		if !errors.Is(err, coord.ErrInvalidRequest) || !strings.Contains(err.Error(), want) {

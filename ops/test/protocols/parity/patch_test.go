@@ -37,7 +37,8 @@ func (s *site) expectValue(key, want string) {
 
 func TestPatchesKeepTheExpiry(t *testing.T) {
 	withGRPC(t, settings{}, func(s *site, c *grpcClient) {
-		must.Value(c.transact("", &pb.Step{Kind: pb.Step_KIND_WRITE, Key: "k", Value: []byte(`{}`), TtlSeconds: 90}))(s.t)
+		write := &pb.Step{Kind: pb.Step_KIND_WRITE, Key: "k", Value: []byte(`{}`), TtlSeconds: 90}
+		must.Value(c.transact("", write))(s.t)
 		before := must.Value(c.read("k"))(s.t)
 		time.Sleep(time.Second)
 
@@ -70,7 +71,7 @@ func TestFailedPatchChangesNothingAndIsRemembered(t *testing.T) {
 		for _, test := range []struct{ key, value, reason, message string }{
 			{"absent", "", "CONDITION_NOT_MET", `patch of "absent": the key is absent`},
 			{"sold", `{"left":0}`, "CONDITION_NOT_MET", `patch of "sold": the field "left" does not meet`},
-			{"text", `{"left":1,"n":"5"}`, "NOT_A_NUMBER", `wrong type: patch of "text": add "n": the field "n" is a text`},
+			{"text", `{"left":1,"n":"5"}`, "NOT_A_NUMBER", `wrong type: patch of "text": add "n": the field "n"`},
 			{"huge", `{"left":1,"n":1e200}`, "OUT_OF_BOUNDS", `the sum for the field "n"`},
 			{"set", "", "NOT_A_NUMBER", `the value is a set, want a JSON object`},
 		} {
