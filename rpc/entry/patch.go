@@ -14,7 +14,9 @@ import (
 // PatchStep validates a patch in a transaction, and returns the function that applies it, and keeps the key's expiry.
 // The function responds with an error or with patch.Sums. It spends budget, which must be the transaction's.
 func PatchStep(key, text string, budget *coord.Budget) (coord.UpdateFunc, error) {
-	p, err := patch.Parse(text)
+	// Only the text is kept. A parsed patch can be 60 times as large, and no limit of the tenant would count that
+	// memory while the transaction waits.
+	_, malformed := patch.Parse(text)
 	return func(found coord.State, _ time.Time) (coord.Mutation, any) {
 		// The error has no value. A receipt would keep a copy of it, and error messages end up in logs.
 		refused := func(kind error, why string) (coord.Mutation, any) {
@@ -28,7 +30,7 @@ func PatchStep(key, text string, budget *coord.Budget) (coord.UpdateFunc, error)
 			return refused(patch.ErrWrongType, "the value is a "+found.Type.String()+", want a JSON object")
 		}
 
-		changed, sums, err := p.Apply(found.Value, budget)
+		changed, sums, err := applyPatch(text, found.Value, budget)
 		if refusal, ok := errors.AsType[*patch.Refusal](err); ok {
 			return refused(refusalKind(refusal), refusal.Text)
 		}
@@ -36,7 +38,19 @@ func PatchStep(key, text string, budget *coord.Budget) (coord.UpdateFunc, error)
 			return coord.Mutation{}, err
 		}
 		return coord.Mutation{Kind: coord.MutationSet, Value: changed, Expires: found.Expires}, sums
-	}, cmp.Or(check.Key(key, false), err)
+	}, cmp.Or(check.Key(key, false), malformed)
+}
+
+// applyPatch is patch.Patch.Apply for the text of a patch. Parsing the text spends budget too.
+func applyPatch(text string, document []byte, budget *coord.Budget) ([]byte, patch.Sums, error) {
+	if err := budget.Spend(len(text)); err != nil {
+		return nil, nil, err
+	}
+	p, err := patch.Parse(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	return p.Apply(document, budget)
 }
 
 // refusalKind returns the error of storedErrors for a refused patch.
