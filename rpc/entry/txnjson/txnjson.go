@@ -73,8 +73,11 @@ func Expand(in []byte) ([]byte, error) {
 			if value, err = protojson.Marshal(wrapperspb.String(string(raw))); err != nil {
 				return nil, fmt.Errorf(`line %d: "patch" must be valid Unicode`, lineAt(in, nameEnd))
 			}
+		case name == "patch" && (raw[0] == '"' || string(raw) == "null"):
+			continue // protojson accepts these.
 		case name == "patch":
-			continue
+			return nil, fmt.Errorf(`line %d: "patch" must be an object such as {"add": {"views": 1}}`,
+				lineAt(in, nameEnd))
 		case name == "text" && err != nil:
 			return nil, fmt.Errorf(`line %d: "text" must be a string of valid Unicode`, lineAt(in, nameEnd))
 		case name == "text":

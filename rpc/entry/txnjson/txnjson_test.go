@@ -24,3 +24,11 @@ func TestOnlyTextsBeyondAnyTransactionAreTooLong(t *testing.T) {
 		t.Error("the number of tokens has no bound")
 	}
 }
+
+func TestPatchOfAnotherTypeShowsARightForm(t *testing.T) {
+	const step = `{"kind": "patch", "key": "k", "patch": [{"op": "add", "path": "/a", "value": 1}]}`
+	err := Unmarshal([]byte(`{"then": [`+step+`]}`), new(pb.TransactRequest))
+	if err == nil || !strings.Contains(err.Error(), `"patch" must be an object such as {"add"`) {
+		t.Errorf("got %v", err)
+	}
+}
