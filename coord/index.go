@@ -47,6 +47,11 @@ type Index struct {
 	// Prefix selects the keys. A part "*/" stands for any one part of a key, and each such part has its own entries.
 	Prefix string   `json:"prefix"`
 	Fields []string `json:"fields"` // Fields are paths such as address.city, or tags[] for an array's elements.
+
+	// The remaining fields need ClusterVersion7. They are no part of the index's identity, and nodes ignore them.
+	Unique    bool   `json:"unique,omitempty"`     // Unique refuses the writes that would make a duplicate.
+	FlaggedIn uint64 `json:"flagged_in,omitempty"` // FlaggedIn is the version of the topology that has set Unique.
+	Checked   bool   `json:"checked,omitempty"`    // Checked is set if no older duplicates were found since then.
 }
 
 // IndexID is a hash of a definition and of the format of its entries, and is never 0. So no node can respond for
@@ -67,7 +72,7 @@ func (x *Index) ID() IndexID {
 	return max(IndexID(hashOf(text)), 1)
 }
 
-// Equal reports whether two definitions are the same.
+// Equal reports whether two definitions are of the same index, which only one of them may call unique.
 func (x *Index) Equal(y Index) bool {
 	return x.Tenants == y.Tenants && x.Prefix == y.Prefix && slices.Equal(x.Fields, y.Fields)
 }
@@ -96,7 +101,11 @@ func (x *Index) String() string { return ShellLine(append([]string{x.Prefix}, x.
 
 // Command returns the command line with a verb, create or delete, for the index.
 func (x *Index) Command(verb string) string {
-	words := []string{"coordinator", "index", verb, "-tenants", string(x.Tenants)}
+	words := []string{"coordinator", "index", verb}
+	if x.Unique {
+		words = append(words, "-unique")
+	}
+	words = append(words, "-tenants", string(x.Tenants))
 	// A tenant chooses the names of its fields, and must not thereby give flags to an administrator's command.
 	isFlag := func(word string) bool { return strings.HasPrefix(word, "-") }
 	if isFlag(x.Prefix) || slices.ContainsFunc(x.Fields, isFlag) {

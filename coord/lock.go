@@ -2,6 +2,7 @@ package coord
 
 import (
 	"encoding/hex"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -76,8 +77,8 @@ type LockStatus struct {
 	Err   error
 }
 
-// Internal keys belong to leases, transactions, idempotency records and Lua scripts. Clients cannot name internal keys,
-// and listings, watches and backups omit internal keys.
+// Internal keys belong to leases, transactions, idempotency records, unique indexes and Lua scripts. Clients cannot
+// name internal keys, and listings, watches and backups omit internal keys.
 const (
 	leasePrefix   = "\x01lease\x02"
 	recordPrefix  = "\x01txn\x02"
@@ -108,6 +109,10 @@ func IsReceiptKey(key string) bool { return strings.HasPrefix(key, receiptPrefix
 // RequestPrefix begins the argument of ReceiptKey for the record of a request on one key (see ClusterStore).
 // No transaction's idempotency key may begin with RequestPrefix.
 const RequestPrefix = "\x01key\x02"
+
+// GuardKey returns the beginning of a key that transactions change when they take certain values of unique indexes.
+// No record of a request has such a name.
+func GuardKey(number uint16) string { return ReceiptKey(fmt.Sprintf("%s?%04x", RequestPrefix, number)) }
 
 // EndsByAge reports whether a version is a receipt or an idempotency record without an expiry time or a Stamp.
 // It ends when a storage node has held the version for the idempotency TTL, in the node's running time.

@@ -150,6 +150,8 @@ const (
 	PathUnavailable
 	// PathExpiry is that of a transaction on several keys, of which one has a live value with an expiry.
 	PathExpiry
+	// PathUnique is that of a transaction which frees a value of a unique index.
+	PathUnique
 
 	// CommitPaths is the number of paths.
 	CommitPaths = iota
@@ -159,6 +161,6 @@ const (
 func (p CommitPath) String() string {
 	return [CommitPaths]string{
 		"one_round", "ranges", "many_keys", "large_value", "replica_sets", "replication_factor", "migration", "forced",
-		"contention", "stale_replica", "clock", "unavailable", "expiry",
+		"contention", "stale_replica", "clock", "unavailable", "expiry", "unique",
 	}[p]
 }

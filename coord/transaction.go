@@ -2,6 +2,7 @@ package coord
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"iter"
 	"slices"
@@ -38,6 +39,16 @@ type ReadView struct {
 	Scan func(*RangeAccess) iter.Seq[*Entry]
 	// Token returns the fencing token of a lease in TransactionRequest.Leases, or 0 after the lease's release.
 	Token func(lease string) int64
+	// InRound is set if the changes of this run would commit in one round, without locks.
+	InRound bool
+}
+
+// Prerequisite is an error with which a TransactionFunc asks for something that it cannot wait for. The engine calls
+// Obtain, and then begins the transaction again, with the same deadline.
+type Prerequisite interface {
+	error
+	// Obtain may change Guards and TakesLocks. The context has a deadline. An error ends the transaction without effect.
+	Obtain(context.Context, *TransactionRequest) error
 }
 
 // TransactionRequest asks the engine to read and change several keys of a tenant at one moment.
@@ -56,6 +67,12 @@ type TransactionRequest struct {
 	// LockLate locks a key only after a call of Run has changed the key. That costs further round trips, but spares
 	// absent keys that stay unchanged the tombstone that a lock leaves behind.
 	LockLate bool
+	// Guards are internal keys (see GuardKey) that Run may read and change too. They count towards no limit.
+	Guards []string
+	// TakesLocks rules out a commit in one round.
+	TakesLocks bool
+	// IgnoresFreeze is the same as in UpdateRequest.
+	IgnoresFreeze bool
 	// A non-nil Expected reports which undeclared keys do not count towards MaxUndeclaredKeys.
 	Expected func(key string) bool
 	// A non-nil Collected receives the total size of the values that the engine holds for Run, after each value.
@@ -67,11 +84,12 @@ type TransactionRequest struct {
 	// response. After a response in doubt, the calls may never come. The version is zero if it is unknown, or if a
 	// later change has replaced this one at once. Applied must not block.
 	Applied func(key string, version ChangeID)
-	// IdempotencyKey, Fingerprint, Encode and Decode work as in UpdateRequest, and are ignored unless MayWrite.
+	// The fields from IdempotencyKey to Decode work as in UpdateRequest, and are ignored unless MayWrite.
 	// The idempotency key is scoped to the whole tenant, and a response may have up to MaxReceiptBytes.
 	IdempotencyKey string
 	Stamp          Stamp
 	Fingerprint    Fingerprint
+	Recognizes     func(Fingerprint) bool
 	Encode         func(response any) []byte
 	Decode         func([]byte) (response any, err error)
 	Prepaid        int // Prepaid is how many bytes of the changes were already charged to the tenant's rate limit.

@@ -16,7 +16,7 @@ type ClusterVersion uint32
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
 	OldestClusterVersion ClusterVersion = ClusterVersion5
-	NewestClusterVersion ClusterVersion = ClusterVersion6
+	NewestClusterVersion ClusterVersion = ClusterVersion7
 )
 
 // ClusterVersion3 is the cluster version of release 0.3.0.
@@ -34,6 +34,9 @@ const ClusterVersion5 ClusterVersion = 5
 // ClusterVersion6 is the cluster version of release 0.6.0. With it, a multi-key round carries larger values,
 // listings skip gaps of dead names, and storage nodes keep secondary indexes.
 const ClusterVersion6 ClusterVersion = 6
+
+// ClusterVersion7 is the cluster version of release 0.7.0. With it, an index can be unique.
+const ClusterVersion7 ClusterVersion = 7
 
 const epochsPerVersion = 1_000_000_000
 

@@ -28,6 +28,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/repair"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 	"github.com/pairdb/coordinator/coord/internal/txn"
+	"github.com/pairdb/coordinator/coord/internal/unique"
 	"github.com/pairdb/coordinator/coord/internal/watch"
 )
 
@@ -36,11 +37,12 @@ import (
 type Coordinator struct {
 	Cluster *cluster.Cluster // Cluster knows the topology and the storage nodes.
 	Tenants *cluster.Tenants // Tenants creates, changes and caches tenants.
-	KV      *kv.Executor     // KV runs unconditional writes, which do not wait for transactions' locks.
-	// Transactions runs transactions, and the reads and conditional writes that wait for their locks.
-	Transactions *txn.Manager
+	KV      *kv.Executor     // KV runs operations on single keys, and does not wait for transactions' locks.
+	// Transactions runs the transactions, reads and writes of clients, which respect locks and unique indexes.
+	Transactions *unique.Enforcer
 	Queries      *query.Runner
 	Indexes      query.Indexes
+	Unique       *unique.Declarer
 	Members      *rebalance.Rebalancer // Members adds and removes storage nodes, and moves the data between them.
 	Repairs      *repair.Repairer
 	Erasure      *erase.Service
@@ -118,14 +120,19 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.KV = kv.New(state, hints, keys)
 	scanner := rangescan.Scanner{Cluster: state, Keys: c.KV}
 	placeholders := gc.NewPlaceholders(state, o.TombstoneGrace)
-	c.Transactions = txn.New(c.KV, txn.Options{
+	transactions := txn.New(c.KV, txn.Options{
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
 		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
 		Permit: state.Tenants.ResolvePermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
 	})
-	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: c.Transactions.SettleUpTo}
+	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: transactions.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state}
+	c.Transactions = &unique.Enforcer{
+		Manager: transactions, Cluster: state, Queries: c.Queries, StartPlainWrite: c.KV.StartWrite,
+		WriteTimeout: o.WriteTimeout,
+	}
+	c.Unique = &unique.Declarer{Enforcer: c.Transactions, Indexes: c.Indexes, List: c.Keys}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,

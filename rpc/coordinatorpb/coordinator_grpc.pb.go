@@ -63,6 +63,7 @@ const (
 	CoordinatorService_CreateIndex_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/CreateIndex"
 	CoordinatorService_ListIndexes_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/ListIndexes"
 	CoordinatorService_DeleteIndex_FullMethodName             = "/pairdb.coordinator.v1.CoordinatorService/DeleteIndex"
+	CoordinatorService_EnforceUnique_FullMethodName           = "/pairdb.coordinator.v1.CoordinatorService/EnforceUnique"
 	CoordinatorService_AddStorageNode_FullMethodName          = "/pairdb.coordinator.v1.CoordinatorService/AddStorageNode"
 	CoordinatorService_RemoveStorageNode_FullMethodName       = "/pairdb.coordinator.v1.CoordinatorService/RemoveStorageNode"
 	CoordinatorService_ListStorageNodes_FullMethodName        = "/pairdb.coordinator.v1.CoordinatorService/ListStorageNodes"
@@ -188,6 +189,9 @@ type CoordinatorServiceClient interface {
 	ListIndexes(ctx context.Context, in *ListIndexesRequest, opts ...grpc.CallOption) (*ListIndexesResponse, error)
 	// DeleteIndex removes an index, or fails with INDEX_NOT_FOUND.
 	DeleteIndex(ctx context.Context, in *DeleteIndexRequest, opts ...grpc.CallOption) (*DeleteIndexResponse, error)
+	// EnforceUnique creates an index if it is missing, makes it unique, and looks for older duplicates.
+	// Each call does a part of that. Repeat it with next_page_token, at any coordinator, until that is empty.
+	EnforceUnique(ctx context.Context, in *EnforceUniqueRequest, opts ...grpc.CallOption) (*EnforceUniqueResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(ctx context.Context, in *AddStorageNodeRequest, opts ...grpc.CallOption) (*AddStorageNodeResponse, error)
 	// RemoveStorageNode removes a storage node.
@@ -626,6 +630,16 @@ func (c *coordinatorServiceClient) DeleteIndex(ctx context.Context, in *DeleteIn
 	return out, nil
 }
 
+func (c *coordinatorServiceClient) EnforceUnique(ctx context.Context, in *EnforceUniqueRequest, opts ...grpc.CallOption) (*EnforceUniqueResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EnforceUniqueResponse)
+	err := c.cc.Invoke(ctx, CoordinatorService_EnforceUnique_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *coordinatorServiceClient) AddStorageNode(ctx context.Context, in *AddStorageNodeRequest, opts ...grpc.CallOption) (*AddStorageNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AddStorageNodeResponse)
@@ -992,6 +1006,9 @@ type CoordinatorServiceServer interface {
 	ListIndexes(context.Context, *ListIndexesRequest) (*ListIndexesResponse, error)
 	// DeleteIndex removes an index, or fails with INDEX_NOT_FOUND.
 	DeleteIndex(context.Context, *DeleteIndexRequest) (*DeleteIndexResponse, error)
+	// EnforceUnique creates an index if it is missing, makes it unique, and looks for older duplicates.
+	// Each call does a part of that. Repeat it with next_page_token, at any coordinator, until that is empty.
+	EnforceUnique(context.Context, *EnforceUniqueRequest) (*EnforceUniqueResponse, error)
 	// AddStorageNode registers a storage node.
 	AddStorageNode(context.Context, *AddStorageNodeRequest) (*AddStorageNodeResponse, error)
 	// RemoveStorageNode removes a storage node.
@@ -1165,6 +1182,9 @@ func (UnimplementedCoordinatorServiceServer) ListIndexes(context.Context, *ListI
 }
 func (UnimplementedCoordinatorServiceServer) DeleteIndex(context.Context, *DeleteIndexRequest) (*DeleteIndexResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteIndex not implemented")
+}
+func (UnimplementedCoordinatorServiceServer) EnforceUnique(context.Context, *EnforceUniqueRequest) (*EnforceUniqueResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EnforceUnique not implemented")
 }
 func (UnimplementedCoordinatorServiceServer) AddStorageNode(context.Context, *AddStorageNodeRequest) (*AddStorageNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AddStorageNode not implemented")
@@ -1795,6 +1815,24 @@ func _CoordinatorService_DeleteIndex_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CoordinatorService_EnforceUnique_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EnforceUniqueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CoordinatorServiceServer).EnforceUnique(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CoordinatorService_EnforceUnique_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CoordinatorServiceServer).EnforceUnique(ctx, req.(*EnforceUniqueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CoordinatorService_AddStorageNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(AddStorageNodeRequest)
 	if err := dec(in); err != nil {
@@ -2320,6 +2358,10 @@ var CoordinatorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DeleteIndex",
 			Handler:    _CoordinatorService_DeleteIndex_Handler,
+		},
+		{
+			MethodName: "EnforceUnique",
+			Handler:    _CoordinatorService_EnforceUnique_Handler,
 		},
 		{
 			MethodName: "AddStorageNode",

@@ -62,7 +62,7 @@ func (c *Call) AuditAccess(tenant string) error {
 // It waits as AuditAccess does, and does nothing for other requests.
 func (c *Call) auditResponse() error {
 	isPreview := c.Method == undoChanges && c.Plan
-	if !c.Method.returnsDataToRole() && !isPreview {
+	if !c.Method.returnsDataToRole() && !isPreview && c.Method != enforceUnique {
 		return nil
 	}
 	err := awaitEntry(c.audit.record(c))

@@ -101,7 +101,7 @@ func (o *Operation) logWrite(err error) {
 		line.Outcome = failedOutcome(err)
 	case o.unchanged:
 		line.Outcome = writelog.Unchanged // The key's version is another request's, which an undo must not select.
-	default:
+	case !o.Write.UnknownChange:
 		line.Version = o.Write.Change
 	}
 	line.Key = o.Key

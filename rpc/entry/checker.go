@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/limit"
@@ -26,6 +27,9 @@ func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, err
 	if err == nil && r.Delete {
 		err = checkDelete(r)
 	}
+	if err == nil && r.Consistency == coord.All.String() && c.hasUniqueIndex(r.Tenant, r.Key) {
+		err = check.Invalid("consistency is all, want quorum for a key with a unique index")
+	}
 
 	write := coord.WriteRequest{
 		Tenant: r.Tenant, Key: r.Key, Delete: r.Delete, Level: level, IdempotencyKey: r.IdempotencyKey, Stamp: r.Stamp,
@@ -35,6 +39,11 @@ func (c *Checker) write(r *KeyRequest, began time.Time) (coord.WriteRequest, err
 		write.Value = r.Value
 	}
 	return write, err
+}
+
+// hasUniqueIndex reports whether the engine runs each write of a key as a transaction.
+func (c *Checker) hasUniqueIndex(tenant, key string) bool {
+	return c.indexes != nil && term.HasUniqueIndex(c.indexes(), tenant, key)
 }
 
 // checkDelete rejects the fields that have a meaning only for a write.

@@ -47,6 +47,8 @@ type Engine struct {
 	// ChargeScansTo registers a function that counts the names which listings, watches and ranges visit.
 	// The function gets a context that derives from that of the call of Keys. ChargeScansTo may be nil.
 	ChargeScansTo func(charge func(ctx context.Context, tenant string, names int))
+	// ChargeSearchesTo registers who pays for the work of unique indexes. ChargeSearchesTo may be nil.
+	ChargeSearchesTo func(coord.SearchPayer)
 	// Now returns the current time on the clock that decides whether keys have expired. Now never waits.
 	Now func() time.Time
 	// StampTime returns the time from which clients derive their stamps, or 0 for none. It never waits, and may be nil.

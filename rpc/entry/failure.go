@@ -28,6 +28,8 @@ type Failure struct {
 	Current *Current
 	Holder  string // Holder names who holds the requested lease.
 	Step    *int   // Step is the index of the operation that made a transaction fail, or nil.
+	// NotUnique names the key and the fields of a refused duplicate, or is nil.
+	NotUnique *coord.NotUniqueError
 	// Duplicate is set if the failure is the stored response of an earlier request with the same idempotency key.
 	Duplicate bool
 	LateStamp bool   // LateStamp is set for coord.ErrLateStamp.
@@ -96,6 +98,7 @@ var errorClasses = [...]errorClass{
 	{coord.ErrNotInSnapshot, FailedPrecondition, "QUORUM_NOT_REACHED", ""},
 	{coord.ErrSnapshotLost, FailedPrecondition, "SNAPSHOT_LOST", ""},
 	{coord.ErrIdempotencyConflict, AlreadyExists, "IDEMPOTENCY_KEY_CONFLICT", "idempotency"},
+	{coord.ErrNotUnique, AlreadyExists, "NOT_UNIQUE", ""},
 	{coord.ErrOutcomeUnknown, Unknown, "OUTCOME_UNKNOWN", ""},
 	{errConditionNotMet, FailedPrecondition, "CONDITION_NOT_MET", ""},
 	{errOutOfBounds, FailedPrecondition, "OUT_OF_BOUNDS", ""},
@@ -171,6 +174,8 @@ func (class errorClass) failure(err error, changesKeys bool, requestID string) *
 		}
 	case FailedPrecondition:
 		f.describePrecondition(err)
+	case AlreadyExists:
+		f.NotUnique, _ = errors.AsType[*coord.NotUniqueError](err)
 	case Internal:
 		f.RequestID = requestID // Only the log has the details.
 	}

@@ -181,6 +181,9 @@ func (g *Gate) Open(e *Engine) {
 	if e.ChargeScansTo != nil {
 		e.ChargeScansTo(g.limiter.ChargeScan)
 	}
+	if e.ChargeSearchesTo != nil {
+		e.ChargeSearchesTo(g.limiter)
+	}
 	g.currentEngine.Store(e)
 	if e.Records != nil {
 		e.Records.Observe(g.tenantChanged)

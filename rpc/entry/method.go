@@ -89,6 +89,7 @@ var methods = slices.Concat(
 	[]*Method{
 		WriteKey, DeleteKey, ReadKey, IncrementKey, Transact, FlushKeys, BatchWrite, BatchRead, WatchKeys,
 		WatchTenants, ListKeys, QueryKeys, BatchCalls, SharedCalls, acquireLease, importVersions, undoChanges,
+		enforceUnique,
 		{Name: "ReleaseLease", Operation: OperationWrite, access: accessTenant, ownDeadlines: true},
 		{Name: "GetLease", Operation: OperationRead, access: accessTenant, readOnly: true, ownDeadlines: true},
 		{Name: "Pipeline", access: accessEachTenant},
@@ -133,6 +134,8 @@ var acquireLease = &Method{Name: "AcquireLease", Operation: OperationWrite, acce
 var importVersions = &Method{Name: "ImportVersions", Operation: OperationAdmin, access: accessAdmin}
 
 var undoChanges = &Method{Name: "UndoChanges", Operation: OperationAdmin, access: accessAdmin}
+
+var enforceUnique = &Method{Name: "EnforceUnique", Operation: OperationAdmin, access: accessAdmin}
 
 // Methods returns all kinds of requests.
 func Methods() []*Method { return slices.Clone(methods) }

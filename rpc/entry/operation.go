@@ -95,16 +95,19 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 	write.Trace = o.Trace
 
 	reserved := g.reserveSpace(o, r)
+	if fetches := !reserved || g.Checker.hasUniqueIndex(r.Tenant, r.Key); fetches {
+		mayFetch := o.awaitSlot()
+		if !mayFetch {
+			return // awaitSlot has ended the operation with a rejection.
+		}
+	}
 	if reserved {
 		g.engine().StartWrite(o.context(), write, o)
 		return
 	}
 
 	// The quota has no room for a new key. A full tenant may still replace or delete a value, so read the key first.
-	mayFetch := o.awaitSlot()
-	if mayFetch { // Otherwise awaitSlot has ended the operation with a rejection.
-		(&replacement{o, write}).start()
-	}
+	(&replacement{o, write, g.Checker.recordOf(r)}).start()
 }
 
 // reserveSpace charges the tenant's quota with the most that an unconditional write or delete can add, and reports

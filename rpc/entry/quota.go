@@ -124,13 +124,16 @@ type recordCharge struct {
 	bytes int64
 }
 
-// recordOf returns the charge for a request's record. The nodes keep stamped keys whatever the configured store.
-func (c *Checker) recordOf(idempotencyKey string, stamp coord.Stamp) recordCharge {
-	storedOnNodes := stamp != 0 || c.opts.RecordsCount
-	if idempotencyKey == "" || !storedOnNodes {
+// recordOf returns the charge for a request's record. The nodes keep stamped keys whatever the configured store, and
+// also the receipt of a write that runs as a transaction.
+func (c *Checker) recordOf(r *KeyRequest) recordCharge {
+	if r.IdempotencyKey == "" {
 		return recordCharge{}
 	}
-	return recordCharge{recordPart(stamp), recordBytes}
+	if storedOnNodes := r.Stamp != 0 || c.opts.RecordsCount || c.hasUniqueIndex(r.Tenant, r.Key); !storedOnNodes {
+		return recordCharge{}
+	}
+	return recordCharge{recordPart(r.Stamp), recordBytes}
 }
 
 // recordPart returns the part of the quota in which a request's record or receipt counts.
@@ -152,7 +155,7 @@ func (r recordCharge) addTo(need limit.Need, deletes bool) limit.Need {
 // maxNeed returns the most that a request and its record add to a tenant's storage. bytes is the value's size.
 func (c *Checker) maxNeed(r *KeyRequest, bytes int) limit.Need {
 	bytes += int(c.entrySizer(r.Tenant, r.Key, nil).bytesOf(r.Value))
-	return c.recordOf(r.IdempotencyKey, r.Stamp).addTo(maxGrowth(r.Key, bytes, r.Delete), r.Delete)
+	return c.recordOf(r).addTo(maxGrowth(r.Key, bytes, r.Delete), r.Delete)
 }
 
 // payment is how much of the storage quota one request has been charged. The request's function may run several times.
@@ -178,7 +181,7 @@ func (p *payment) raise(l *limit.Limiter, tenant string, need limit.Need) error 
 // A violation leaves the key unchanged and becomes the response. A change that needs no more space always passes.
 func (c *Checker) applyLimits(r *KeyRequest, u *coord.UpdateRequest) {
 	tenant, key := r.Tenant, r.Key
-	record := c.recordOf(r.IdempotencyKey, r.Stamp)
+	record := c.recordOf(r)
 	entries := c.entrySizer(tenant, key, r.Value)
 	if entries != nil {
 		// The function parses the value that it finds, which must not delay the replies of all tenants. In a shared
@@ -240,7 +243,8 @@ func (g *Gate) prepareQuota(r *KeyRequest, update *coord.UpdateRequest) {
 // idempotency record of an earlier attempt.
 type replacement struct {
 	*Operation
-	write coord.WriteRequest
+	write  coord.WriteRequest
+	record recordCharge
 }
 
 // start reads the key's current value, to find out how much the write really adds to the tenant's storage.
@@ -279,8 +283,7 @@ func (r *replacement) chargeQuota(found *coord.State) error {
 		next.Kind = coord.MutationDelete
 	}
 	need := r.gate.Checker.entrySizer(r.write.Tenant, r.write.Key, nil).growth(r.write.Key, found, &next)
-	record := r.gate.Checker.recordOf(r.write.IdempotencyKey, r.write.Stamp)
-	return r.gate.limiter.Store(r.write.Tenant, record.addTo(need, r.write.Delete))
+	return r.gate.limiter.Store(r.write.Tenant, r.record.addTo(need, r.write.Delete))
 }
 
 // reserveLocks reports whether the quota has room for the tombstones that locking the keys to write may leave.

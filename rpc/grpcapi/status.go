@@ -2,6 +2,7 @@ package grpcapi
 
 import (
 	"context"
+	"encoding/json"
 	"maps"
 	"strconv"
 
@@ -68,6 +69,11 @@ func newStatusError(f *entry.Failure) error {
 	if f.Step != nil {
 		info.Metadata["step"] = strconv.Itoa(*f.Step)
 	}
+	if f.NotUnique != nil {
+		fields, _ := json.Marshal(f.NotUnique.Fields) // Strings cannot fail.
+		info.Metadata["key"] = f.NotUnique.Key
+		info.Metadata["fields"] = string(fields)
+	}
 	details := []protoadapt.MessageV1{info}
 	if f.RetryAfter != 0 {
 		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(f.RetryAfter)})
@@ -108,6 +114,10 @@ func newOperationStatus(f *entry.Failure) *coordinatorpb.OperationStatus {
 	}
 	if f.Step != nil {
 		s.Step = new(int32(*f.Step))
+	}
+	if f.NotUnique != nil {
+		s.Key = f.NotUnique.Key
+		s.Fields = f.NotUnique.Fields
 	}
 	return s
 }

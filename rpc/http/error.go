@@ -2,6 +2,7 @@ package http
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"maps"
 	"math"
@@ -30,6 +31,9 @@ type failure struct {
 	Holder       string `json:"holder,omitempty" doc:"with LEASE_HELD: who has the lease"`
 	IsDuplicate  bool   `json:"is_duplicate,omitempty" doc:"the error is the stored response of an earlier request with the same idempotency key"`
 	LateStamp    bool   `json:"late_stamp,omitempty" doc:"with OUTCOME_UNKNOWN: the stamp is too far from the time of the cluster"`
+
+	Key    string   `json:"key,omitempty" doc:"with NOT_UNIQUE: the request's own key"`
+	Fields []string `json:"fields,omitempty" doc:"with NOT_UNIQUE: those of the index"`
 
 	status  int
 	headers http.Header
@@ -106,7 +110,9 @@ func rejection(f *entry.Failure, requestID string) *failure {
 	if f.Code == entry.Unauthenticated {
 		headers.Set("WWW-Authenticate", "Bearer")
 	}
+	duplicate := cmp.Or(f.NotUnique, new(coord.NotUniqueError))
 	return &failure{
+		Key: duplicate.Key, Fields: duplicate.Fields,
 		Status: "error", ErrorCode: code, Reason: f.Reason, Message: f.Message,
 		RequestID: requestID, Outcome: f.Outcome, Step: f.Step,
 		RetryAfterMs: (f.RetryAfter + time.Millisecond - 1).Milliseconds(), Holder: f.Holder,

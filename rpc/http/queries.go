@@ -61,13 +61,19 @@ type IndexDefinition struct {
 	Tenants string   `json:"tenants" doc:"a tenant's id, a pattern such as shop-*, or *"`
 	Prefix  string   `json:"prefix" doc:"such as order/ or user/*/order/"`
 	Fields  []string `json:"fields" nullable:"false" doc:"1 to 4, such as status, address.city or tags[]"`
+	Unique  bool     `json:"unique,omitempty" doc:"writes cannot make duplicates; in a deletion, remove only this flag"`
+}
+
+func (d *IndexDefinition) message() *pb.IndexDefinition {
+	return &pb.IndexDefinition{Tenants: d.Tenants, Prefix: d.Prefix, Fields: d.Fields, Unique: d.Unique}
 }
 
 type index struct {
 	IndexDefinition
-	Usable bool          `json:"usable" doc:"enough storage nodes have built it, for all its tenants"`
-	Bytes  int64         `json:"bytes" doc:"of the entries on all nodes together"`
-	Nodes  []indexOnNode `json:"nodes" nullable:"false"`
+	Usable  bool          `json:"usable" doc:"enough storage nodes have built it, for all its tenants"`
+	Checked bool          `json:"checked,omitempty" doc:"the index is unique, and no older duplicates were found"`
+	Bytes   int64         `json:"bytes" doc:"of the entries on all nodes together"`
+	Nodes   []indexOnNode `json:"nodes" nullable:"false"`
 }
 
 type indexOnNode struct {
@@ -85,8 +91,30 @@ type indexInput struct {
 	Body IndexDefinition
 }
 
-func (in *indexInput) message() *pb.IndexDefinition {
-	return &pb.IndexDefinition{Tenants: in.Body.Tenants, Prefix: in.Body.Prefix, Fields: in.Body.Fields}
+type enforceUniqueInput struct {
+	Request
+	Body struct {
+		IndexDefinition
+		TenantID  string `json:"tenant_id,omitempty" doc:"only look for the duplicates of this tenant"`
+		PageToken string `json:"page_token,omitempty" doc:"next_page_token of the part before"`
+	}
+}
+
+type enforceUniqueOutput struct{ Body uniquePart }
+
+type uniquePart struct {
+	NextPageToken string          `json:"next_page_token" doc:"repeat the request with it, until it is empty"`
+	Stage         string          `json:"stage" enum:"building,waiting,checking,done"`
+	TenantID      string          `json:"tenant_id" doc:"the tenant that was checked last"`
+	Keys          int64           `json:"keys" doc:"how many this part has checked"`
+	Duplicates    []duplicateKeys `json:"duplicates" nullable:"false" doc:"those that this part has found"`
+	Passed        bool            `json:"passed" doc:"at the end: no part has found duplicates"`
+}
+
+type duplicateKeys struct {
+	TenantID string `json:"tenant_id"`
+	Key      string `json:"key"`
+	OtherKey string `json:"other_key"`
 }
 
 type createIndexOutput struct {
@@ -119,6 +147,8 @@ func (s *service) queries(api huma.API) {
 		served(s, "ListIndexes", s.listIndexes))
 	huma.Register(api, route("delete-index", http.MethodDelete, "/v1/indexes", "Delete an index", 0),
 		served(s, "DeleteIndex", s.deleteIndex))
+	huma.Register(api, route("enforce-unique", http.MethodPost, "/v1/indexes/unique", "Make an index unique", 0),
+		served(s, "EnforceUnique", s.enforceUnique))
 }
 
 func (s *service) query(ctx context.Context, in *MessageInput, out *listOutput) error {
@@ -141,7 +171,7 @@ func matchesBody(m *listing.Matches) listOutputBody {
 }
 
 func (s *service) createIndex(ctx context.Context, in *indexInput, out *createIndexOutput) error {
-	created, err := s.admin.CreateIndex(ctx, &pb.CreateIndexRequest{Index: in.message()})
+	created, err := s.admin.CreateIndex(ctx, &pb.CreateIndexRequest{Index: in.Body.message()})
 	if err != nil {
 		return err
 	}
@@ -156,13 +186,27 @@ func (s *service) listIndexes(ctx context.Context, _ *Request, out *listIndexesO
 }
 
 func (s *service) deleteIndex(ctx context.Context, in *indexInput, out *deleteIndexOutput) error {
-	_, err := s.admin.DeleteIndex(ctx, &pb.DeleteIndexRequest{Index: in.message()})
+	_, err := s.admin.DeleteIndex(ctx, &pb.DeleteIndexRequest{Index: in.Body.message()})
 	out.Body.Status = "success"
 	return err
 }
 
+func (s *service) enforceUnique(ctx context.Context, in *enforceUniqueInput, out *enforceUniqueOutput) error {
+	part, err := s.admin.EnforceUnique(ctx, &pb.EnforceUniqueRequest{
+		Index: in.Body.message(), TenantId: in.Body.TenantID, PageToken: in.Body.PageToken,
+	})
+	if err != nil {
+		return err
+	}
+	out.Body = uniquePart{part.NextPageToken, part.Stage, part.TenantId, part.Keys, []duplicateKeys{}, part.Passed}
+	for _, d := range part.Duplicates {
+		out.Body.Duplicates = append(out.Body.Duplicates, duplicateKeys{d.TenantId, d.Key, d.OtherKey})
+	}
+	return nil
+}
+
 func indexBody(m *pb.Index) index {
-	x := index{IndexDefinition{m.Tenants, m.Prefix, m.Fields}, m.Usable, m.Bytes, []indexOnNode{}}
+	x := index{IndexDefinition{m.Tenants, m.Prefix, m.Fields, m.Unique}, m.Usable, m.Checked, m.Bytes, []indexOnNode{}}
 	for _, n := range m.Nodes {
 		x.Nodes = append(x.Nodes, indexOnNode{
 			NodeID: n.NodeId, Complete: n.Complete, Done: n.Done, Problem: n.Problem,

@@ -35,6 +35,12 @@ func (l *Limiter) BeginPage(ctx context.Context, id string, pass *Pass) *Page {
 	return &Page{DeferredScans: l.DeferScans(ctx, id), pass: pass, memory: Reservation{Account: l.AccountOf(*pass)}}
 }
 
+// BeginSearch implements coord.SearchPayer. A search pays like a page of a query, within the admission of its write.
+func (l *Limiter) BeginSearch(ctx context.Context, id string, deadline time.Time) coord.SearchAccount {
+	now := l.now()
+	return l.BeginPage(ctx, id, &Pass{tenant: l.tenant(id, now), began: now, due: int64(deadline.Sub(l.origin))})
+}
+
 // Budget returns the work that the tenant's rates pay for in pageTime. Without a rate, its amount is zero.
 func (p *Page) Budget() (budget coord.Work) {
 	t := p.pass.tenant

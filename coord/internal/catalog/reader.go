@@ -60,6 +60,15 @@ func read[T any](
 	return result, err
 }
 
+// RefreshTopology calls fromStore, which must apply the metadata store's topology. If the store does not respond,
+// Options.Learned gets the topology of a majority of the nodes instead.
+func (r Reader) RefreshTopology(ctx context.Context, fromStore func(context.Context) error) error {
+	_, err := read(ctx, r.catalog, onlyTopology,
+		func(ctx context.Context) (any, error) { return nil, fromStore(ctx) },
+		func(*state) (any, error) { return nil, nil })
+	return err
+}
+
 // tenant returns the tenant that the record of an id describes at the epoch of s, or ErrTenantNotFound.
 func (s *state) tenant(id string) (coord.Tenant, error) {
 	r := s.tenants[id]

@@ -225,7 +225,8 @@ func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err err
 		tenant.Frozen = true
 	}
 
-	loaded := &cachedTenant{tenant: &tenant, confirmedUntil: min(began, storeTrusted).Add(t.lease())}
+	confirmedUntil := min(min(began, storeTrusted).Add(t.lease()), t.topologyLease(ctx, began))
+	loaded := &cachedTenant{tenant: &tenant, confirmedUntil: confirmedUntil}
 	loaded.freshUntil.Store(int64(t.clock.Now().Add(t.options.TenantTTL)))
 	loaded.leasedUntil.Store(int64(began.Add(t.lease())))
 	loaded.changes.Store(changes)

@@ -39,13 +39,30 @@ func (t *Tenants) publish(ctx context.Context, id string, failure error) error {
 
 // AwaitCoordinators waits until every coordinator that reaches the nodes has polled them for the changes so far.
 func (t *Tenants) AwaitCoordinators(ctx context.Context) {
-	if !t.alone(ctx) {
+	if !t.Alone(ctx) {
 		backoff.Sleep(t.life, t.lease()+coord.LimitsDelay)
 	}
 }
 
-// alone reports whether no other coordinator runs. A remote store does not list those that cannot reach it.
-func (t *Tenants) alone(ctx context.Context) bool {
+// PermitLife returns how long after a change of the catalog a write can still be acknowledged that has missed it.
+func (t *Tenants) PermitLife() time.Duration {
+	return t.lease() + coord.LimitsDelay + t.options.OperationTimeout
+}
+
+// topologyLease returns until when the View has every change that anybody has outwaited, as far as that matters for a
+// load which began at an instant. A load reads only its tenant, but a Permit also vouches for the unique indexes.
+func (t *Tenants) topologyLease(ctx context.Context, began protocol.Instant) protocol.Instant {
+	if polled := protocol.Instant(t.leasedUntil.Load()); polled > began {
+		return polled
+	}
+	if t.catalog.Reader().RefreshTopology(ctx, t.refreshView) != nil {
+		return 0
+	}
+	return began.Add(t.lease())
+}
+
+// Alone reports whether no other coordinator runs. A remote store does not list those that cannot reach it.
+func (t *Tenants) Alone(ctx context.Context) bool {
 	if t.options.RemoteStore {
 		return false
 	}

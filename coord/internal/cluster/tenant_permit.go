@@ -19,6 +19,7 @@ import (
 //
 // The invariant: a write at quorum is acknowledged only within the write timeout after the end of a lease under which
 // the tenant was not frozen. Tenants.SetTenant outwaits both. The time that Tenants.extend adds is no such lease.
+// Likewise, a View that is loaded after a Permit with a lease has every unique index whose declaration waits no longer.
 type Permit struct {
 	View   *View
 	Tenant *coord.Tenant

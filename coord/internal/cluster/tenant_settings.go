@@ -19,7 +19,7 @@ func (t *Tenants) SetTenant(ctx context.Context, id string, change coord.Setting
 
 	// A tenant that was frozen already needs the wait too, because the earlier command may have been interrupted.
 	t.cache.Invalidate(id)
-	waited := backoff.Sleep(t.life, t.lease()+coord.LimitsDelay+t.options.OperationTimeout)
+	waited := backoff.Sleep(t.life, t.PermitLife())
 	if !waited {
 		return coord.Tenant{}, fmt.Errorf("%w: tenant %q may still have writes in progress; freeze it again",
 			coord.ErrShuttingDown, id)

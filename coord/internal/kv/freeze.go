@@ -7,6 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/term"
 )
 
 // needsLease reports whether a write must rule out a freeze. The level one also serves a minority, which cannot.
@@ -20,11 +21,31 @@ func obeysFreeze(r *protocol.UpdateRequest) bool {
 	return !r.Request.Locking && !r.Request.IgnoresFreeze && !coord.IsInternalKey(r.Request.Key)
 }
 
+// refuseCovered returns coord.ErrBecameUnique if only transactions may write a key. Package unique has let the write
+// pass, but before it had its cluster.Permit, and so perhaps by outdated definitions.
+func (x *Executor) refuseCovered(tenant, key string) error {
+	if term.HasUniqueIndex(x.cluster.View().Topology.Indexes, tenant, key) {
+		return coord.ErrBecameUnique
+	}
+	return nil
+}
+
+// refusalOf returns why an update may not change its key, or nil.
+func (x *Executor) refusalOf(r *protocol.UpdateRequest, p *cluster.Permit) error {
+	switch {
+	case r.Request.Locking:
+		return nil
+	case p.Refusal != nil && obeysFreeze(r):
+		return p.Refusal
+	}
+	return x.refuseCovered(r.Request.Tenant, r.Request.Key)
+}
+
 // applyRefusal keeps a request from changing a key, unless refusal is nil. The request must end if the result is an
 // error, and otherwise runs.
 func applyRefusal(r *protocol.UpdateRequest, refusal error) error {
 	switch {
-	case refusal == nil, !obeysFreeze(r):
+	case refusal == nil:
 	case r.Request.IdempotencyKey != "":
 		r.Refusal = refusal // Only the record can tell whether the request is a retry.
 	case r.Request.MayOnlyRead:

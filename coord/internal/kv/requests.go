@@ -56,6 +56,9 @@ func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteReques
 }
 
 func (x *Executor) startWrite(ctx context.Context, p *cluster.Permit, req *coord.WriteRequest, w coord.Waiter) {
+	if p.Refusal == nil {
+		p.Refusal = x.refuseCovered(req.Tenant, req.Key)
+	}
 	// With an idempotency key, the write may be a retry, which must get its recorded result.
 	if p.Refusal != nil && req.IdempotencyKey == "" {
 		x.cluster.InFlight.End()

@@ -133,11 +133,11 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 }
 
 // dropRefused ends the requests that may not reach or change a tenant, and returns the others, in the same array.
-func dropRefused(requests []*protocol.UpdateRequest, p *cluster.Permit) []*protocol.UpdateRequest {
+func (x *Executor) dropRefused(requests []*protocol.UpdateRequest, p *cluster.Permit) []*protocol.UpdateRequest {
 	return slices.DeleteFunc(requests, func(r *protocol.UpdateRequest) bool {
 		err := r.Check(p.Tenant)
 		if err == nil {
-			err = applyRefusal(r, p.Refusal)
+			err = applyRefusal(r, x.refusalOf(r, p))
 		}
 		if err != nil {
 			r.Leave(err)
@@ -184,7 +184,7 @@ func (x *Executor) openBatch(p *cluster.Permit, requests []*protocol.UpdateReque
 func (x *Executor) runBatch(p *cluster.Permit, requests []*protocol.UpdateRequest) {
 	// The requests have different callers, and the tenant may have been created again while they were queued.
 	head := requests[0]
-	requests = dropRefused(requests, p)
+	requests = x.dropRefused(requests, p)
 	if len(requests) == 0 {
 		x.cluster.InFlight.End()
 		x.nextBatch(head)

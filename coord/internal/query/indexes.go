@@ -20,13 +20,14 @@ type Indexes struct{ Cluster *cluster.Cluster }
 // Known returns the definitions without I/O. The caller must not change them.
 func (s Indexes) Known() []coord.Index { return s.Cluster.View().Topology.Indexes }
 
-// Create defines an index unless it exists, and returns once every coordinator knows it. The nodes may still be
+// Create defines a plain index unless it exists, and returns once every coordinator knows it. The nodes may still be
 // building it. Create fails with coord.ErrInvalidRequest or coord.ErrUpgradeUnfinished, or like any topology change.
 func (s Indexes) Create(ctx context.Context, x coord.Index) error {
 	if err := term.CheckIndex(&x); err != nil {
 		return err
 	}
-	return s.change(ctx, func(t *coord.Topology) ([]coord.Index, error) {
+	x = plain(x)
+	return s.publish(ctx, func(t *coord.Topology) ([]coord.Index, error) {
 		if t.ClusterVersion() < coord.ClusterVersion6 {
 			return nil, fmt.Errorf("%w: indexes need release 0.6.0 everywhere, and then: coordinator upgrade finish",
 				coord.ErrUpgradeUnfinished)
@@ -40,22 +41,101 @@ func (s Indexes) Create(ctx context.Context, x coord.Index) error {
 }
 
 // Delete removes a definition, or fails with coord.ErrIndexNotFound. The nodes then drop its entries.
+// If x is unique, Delete removes only that flag.
 func (s Indexes) Delete(ctx context.Context, x coord.Index) error {
 	if err := term.CheckIndex(&x); err != nil {
 		return err
 	}
-	return s.change(ctx, func(t *coord.Topology) ([]coord.Index, error) {
-		if !slices.ContainsFunc(t.Indexes, x.Equal) {
+	return s.publish(ctx, func(t *coord.Topology) ([]coord.Index, error) {
+		at := slices.IndexFunc(t.Indexes, x.Equal)
+		switch {
+		case at < 0:
 			return nil, fmt.Errorf("%w: there is no index %s for the tenants %q; see: coordinator index list",
 				coord.ErrIndexNotFound, &x, x.Tenants)
+		case x.Unique && !t.Indexes[at].Unique:
+			return nil, fmt.Errorf("%w: the index %s for the tenants %q is not unique; see: coordinator index list",
+				coord.ErrIndexNotFound, &x, x.Tenants)
+		case x.Unique:
+			return replaced(t.Indexes, at, plain(x)), nil
 		}
-		return slices.DeleteFunc(slices.Clone(t.Indexes), x.Equal), nil
+		return slices.Delete(slices.Clone(t.Indexes), at, at+1), nil
 	})
+}
+
+func plain(x coord.Index) coord.Index {
+	return coord.Index{Tenants: x.Tenants, Prefix: x.Prefix, Fields: x.Fields}
+}
+
+// replaced returns a copy of some definitions, with another one at a position.
+func replaced(all []coord.Index, at int, x coord.Index) []coord.Index {
+	all = slices.Clone(all)
+	all[at] = x
+	return all
+}
+
+// ErrFlagRemoved is the error of a declaration whose index has been deleted, or is no longer unique.
+var ErrFlagRemoved = fmt.Errorf("%w: the index or its flag -unique was deleted meanwhile; declare it again",
+	coord.ErrIndexNotFound)
+
+// CheckUniqueVersion fails with coord.ErrUpgradeUnfinished if an older coordinator could drop or ignore a flag.
+func CheckUniqueVersion(t *coord.Topology) error {
+	if t.Version > 0 && t.ClusterVersion() < coord.ClusterVersion7 {
+		return fmt.Errorf("%w: unique indexes need release 0.7.0 everywhere, and then: coordinator upgrade finish",
+			coord.ErrUpgradeUnfinished)
+	}
+	return nil
+}
+
+// SetUnique sets the flag of an index, unless it is set, and returns coord.Index.FlaggedIn. Other coordinators may not
+// know the flag yet. SetUnique fails with ErrFlagRemoved if there is no such index.
+func (s Indexes) SetUnique(ctx context.Context, x coord.Index) (flaggedIn uint64, err error) {
+	err = s.change(ctx, func(t *coord.Topology) ([]coord.Index, error) {
+		at := slices.IndexFunc(t.Indexes, x.Equal)
+		if at < 0 {
+			return nil, ErrFlagRemoved
+		}
+		if t.Indexes[at].Unique {
+			flaggedIn = t.Indexes[at].FlaggedIn
+			return nil, cluster.ErrRepeated
+		}
+
+		flaggedIn = t.Version + 1
+		flagged := plain(x)
+		flagged.Unique = true
+		flagged.FlaggedIn = flaggedIn
+		return replaced(t.Indexes, at, flagged), CheckUniqueVersion(t)
+	})
+	return flaggedIn, err
+}
+
+// SetChecked stores the result of a check, or fails with ErrFlagRemoved unless the flag is still that of flaggedIn.
+func (s Indexes) SetChecked(ctx context.Context, x coord.Index, flaggedIn uint64, passed bool) error {
+	return s.change(ctx, func(t *coord.Topology) ([]coord.Index, error) {
+		at := slices.IndexFunc(t.Indexes, x.Equal)
+		if at < 0 || !t.Indexes[at].Unique || t.Indexes[at].FlaggedIn != flaggedIn {
+			return nil, ErrFlagRemoved
+		}
+		if t.Indexes[at].Checked == passed {
+			return nil, cluster.ErrUnchanged
+		}
+		checked := t.Indexes[at]
+		checked.Checked = passed
+		return replaced(t.Indexes, at, checked), nil
+	})
+}
+
+// publish is like change, but returns only once every coordinator knows the definitions.
+func (s Indexes) publish(ctx context.Context, decide func(*coord.Topology) ([]coord.Index, error)) error {
+	err := s.change(ctx, decide)
+	if err == nil {
+		s.Cluster.Tenants.AwaitCoordinators(ctx)
+	}
+	return err
 }
 
 // change stores other definitions. The epoch stays, because no key moves, and a new one would cost a full backup.
 func (s Indexes) change(ctx context.Context, decide func(*coord.Topology) ([]coord.Index, error)) error {
-	err := s.Cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
+	return s.Cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if t.Version == 0 {
 			return step, coord.ErrNotFounded
 		}
@@ -63,10 +143,6 @@ func (s Indexes) change(ctx context.Context, decide func(*coord.Topology) ([]coo
 		step.Next.Indexes, err = decide(t)
 		return step, err
 	})
-	if err == nil {
-		s.Cluster.Tenants.AwaitCoordinators(ctx)
-	}
-	return err
 }
 
 // List returns the indexes, oldest first, and asks the nodes how far they are.

@@ -65,6 +65,7 @@ type page struct {
 }
 
 func (q *query) newPage(plan *plan) *page {
+	q.names = nil // An earlier attempt at the page may have failed.
 	p := &page{query: q, plan: plan, fields: q.filter.Fields(), sizeToCome: firstSizeToCome}
 	if plan != nil {
 		p.fields = append(p.fields, plan.free...)
@@ -175,6 +176,9 @@ func (p *page) add(c *candidate) {
 	r := &p.result
 	r.Count++
 	p.last = c.name
+	if p.onlyIndex != nil {
+		p.names = append(p.names, c.name)
+	}
 	if p.Count {
 		return
 	}

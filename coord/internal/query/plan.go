@@ -28,6 +28,9 @@ func (p *plan) selectsNothing() bool {
 
 // plans returns the ways to serve the query: first those that fix most fields, and among them the oldest index.
 func (q *query) plans(indexes []coord.Index) (plans []*plan, err error) {
+	if q.onlyIndex != nil {
+		return []*plan{newPlan(q.onlyIndex, q.filter, q.OrderBy)}, nil
+	}
 	for i := range indexes {
 		x := &indexes[i]
 		if prefix, ok := x.PrefixOf(q.Prefix); !ok || prefix != q.Prefix || !x.Tenants.Match(q.Tenant) {

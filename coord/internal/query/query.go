@@ -48,20 +48,26 @@ type Runner struct {
 //
 // Besides the errors of a listing, Query can fail with coord.ErrIndexNotFound and coord.ErrIndexBuilding.
 func (r *Runner) Query(ctx context.Context, req coord.QueryRequest) (coord.QueryPage, error) {
-	q := &query{Runner: r, QueryRequest: req, budget: newBudget(&req)}
+	q := &query{Runner: r, QueryRequest: req}
 	if err := q.parse(); err != nil {
 		return coord.QueryPage{}, err
 	}
-	if err := r.Cluster.InFlight.Begin(); err != nil {
+	return q.execute(ctx)
+}
+
+// execute returns the page of a valid query, with its cost.
+func (q *query) execute(ctx context.Context) (coord.QueryPage, error) {
+	if err := q.Cluster.InFlight.Begin(); err != nil {
 		return coord.QueryPage{}, err
 	}
-	defer r.Cluster.InFlight.End()
+	defer q.Cluster.InFlight.End()
 
+	q.budget = newBudget(&q.QueryRequest)
 	page, err := q.run(guard.Pinned(ctx))
 	page.Index = q.index
 	page.Cost = q.budget.cost
-	r.Visits.Add(uint64(page.Cost.Visited))
-	r.Reads.Add(uint64(page.Cost.Reads))
+	q.Visits.Add(uint64(page.Cost.Visited))
+	q.Reads.Add(uint64(page.Cost.Reads))
 	return page, err
 }
 
@@ -71,6 +77,10 @@ type query struct {
 	coord.QueryRequest
 	filter term.Filter
 	hash   uint64 // hash is coord.QueryCursor.Query.
+
+	// onlyIndex is nil except in Runner.Entries. names then has the places of the page's keys.
+	onlyIndex *coord.Index
+	names     []string
 
 	index  *coord.Index // index is the one that was tried last.
 	budget budget

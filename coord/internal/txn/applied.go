@@ -2,6 +2,7 @@ package txn
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -17,12 +18,13 @@ type keyWriter struct {
 }
 
 func (d *decision) newChangeReport() changeReport {
-	var report changeReport
+	if !slices.ContainsFunc(d.outcomes, func(o outcome) bool { return o.member.Applied != nil }) {
+		return nil
+	}
+
+	report := make(changeReport, len(d.changes))
 	for _, o := range d.outcomes {
-		if report == nil && o.member.Applied != nil {
-			report = make(changeReport, len(d.changes))
-		}
-		if report == nil || !o.result.Committed {
+		if !o.result.Committed {
 			continue
 		}
 

@@ -225,7 +225,7 @@ func (d *decision) run(o *outcome) {
 		return
 	}
 
-	changes, err := validChanges(returned)
+	changes, err := tx.validChanges(returned)
 	if err == nil && len(changes) > 0 {
 		err = tx.refusal
 	}
@@ -254,15 +254,15 @@ func (d *decision) run(o *outcome) {
 }
 
 // validChanges copies the mutations that a function has returned, except for those that change nothing. It fails if
-// they name an internal key, or are too large.
-func validChanges(returned map[string]coord.Mutation) (map[string]coord.Mutation, error) {
+// they name an internal key other than a guard, or are too large.
+func (tx *member) validChanges(returned map[string]coord.Mutation) (map[string]coord.Mutation, error) {
 	changes := make(map[string]coord.Mutation, len(returned)+1) // The caller may add a receipt.
 	size := 0
 	for name, change := range returned {
 		if change.Kind == coord.MutationNone {
 			continue
 		}
-		if coord.IsInternalKey(name) {
+		if coord.IsInternalKey(name) && !slices.Contains(tx.Guards, name) {
 			return nil, errInternalKey
 		}
 		changes[name] = change
@@ -308,6 +308,8 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 		Get:   get,
 		Scan:  func(access *coord.RangeAccess) iter.Seq[*coord.Entry] { return b.ranges.scan(access, o) },
 		Token: func(lease string) int64 { return tokenOf(&b.key(coord.LeaseKey(lease)).state) },
+
+		InRound: b.attempt.record == nil && b.needsLocks(),
 	})
 }
 
@@ -384,7 +386,9 @@ func (tx *member) encodeReceipt(response any) (coord.Mutation, error) {
 
 // decodeReceipt decodes the response that an earlier request with the same idempotency key has stored.
 func (tx *member) decodeReceipt(stored []byte) (coord.TransactionResult, error) {
-	encoded, same := bytes.CutPrefix(stored, tx.Fingerprint[:])
+	var fingerprint coord.Fingerprint
+	encoded := stored[copy(fingerprint[:], stored):]
+	same := fingerprint == tx.Fingerprint || (tx.Recognizes != nil && tx.Recognizes(fingerprint))
 	if !same {
 		return coord.TransactionResult{}, coord.ErrIdempotencyConflict
 	}

@@ -117,6 +117,17 @@ func (tx *member) declareReceipt() error {
 	return nil
 }
 
+// declareGuards adds the request's Guards to the member's keys. That comes last, because the guards differ between the
+// copies of a request, and so must decide neither whether there is a receipt, nor where it lies.
+func (tx *member) declareGuards() {
+	for _, name := range tx.Guards {
+		tx.keys[name] = true
+	}
+	if len(tx.Guards) > 0 {
+		tx.Writes = slices.Concat(tx.Writes, tx.Guards) // The queue orders members by Writes.
+	}
+}
+
 // setBatchLimit limits the size of the member's next batch.
 func (tx *member) setBatchLimit(limit int) {
 	tx.batchLimit = limit
@@ -140,9 +151,9 @@ func (tx *member) add(name string, writable bool) error {
 		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
 	}
 
-	count := len(tx.keys)
+	count := len(tx.keys) - len(tx.Guards) // The guards and the receipt are no keys of the client.
 	if tx.receipt != "" {
-		count-- // The receipt is not one of the client's keys.
+		count--
 	}
 	if count >= coord.MaxTransactionKeys {
 		return fmt.Errorf("%w: want at most %d keys", coord.ErrTransactionLimit, coord.MaxTransactionKeys)

@@ -56,6 +56,8 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant, alwaysLock bool) 
 	case alwaysLock:
 		tx.obstacle = coord.PathForced
 	case tx.obstacle != coord.PathOneRound:
+	case tx.TakesLocks:
+		tx.obstacle = coord.PathUnique
 	case len(tx.Ranges) > 0:
 		tx.obstacle = coord.PathRanges
 	case len(tx.keys) > coord.MaxRoundKeys:

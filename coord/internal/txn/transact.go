@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
@@ -24,14 +25,7 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 
 	began := time.Now()
 	wall := m.options.Wall()
-	tx := &member{
-		TransactionRequest: req,
-		began:              began,
-		since:              coord.NewSince(wall),
-		mutex:              make(chan struct{}, 1),
-		done:               make(chan struct{}),
-	}
-	tx.setBatchLimit(maxMembers)
+	tx := newMember(&req, began, coord.NewSince(wall))
 
 	// The client may have a deadline both in the request and in the context.
 	ofContext, _ := ctx.Deadline()
@@ -50,13 +44,59 @@ func (m *Manager) Transact(ctx context.Context, req coord.TransactionRequest) (c
 
 	if tx.Trace != nil {
 		tx.Trace.Begin(wall)
-		defer tx.endTrace()
+		defer func() { tx.endTrace() }()
 	}
 	err := m.run(ctx, tx)
+	if lacks(err) != nil {
+		tx, err = m.runAgain(ctx, req, tx, err)
+	}
 	if err == nil && tx.MayWrite() {
 		m.count(&m.stats.Paths[tx.path], 1)
 	}
 	return tx.result, m.conclude(tx.result, err)
+}
+
+func newMember(req *coord.TransactionRequest, began time.Time, since coord.Since) *member {
+	tx := &member{
+		TransactionRequest: *req,
+		began:              began,
+		since:              since,
+		mutex:              make(chan struct{}, 1),
+		done:               make(chan struct{}),
+	}
+	tx.setBatchLimit(maxMembers)
+	return tx
+}
+
+// lacks returns what a function has asked for with an error, or nil.
+func lacks(err error) coord.Prerequisite {
+	prerequisite, _ := err.(coord.Prerequisite)
+	return prerequisite
+}
+
+// runAgain continues a transaction whose member has ended with a coord.Prerequisite. Each further attempt has a new
+// member, with the age and the deadline of the first. The result is the last member, and its error.
+func (m *Manager) runAgain(ctx context.Context, req coord.TransactionRequest, tx *member, err error) (*member, error) {
+	ctx = guard.Pinned(ctx) // What was obtained in one tenant says nothing about a later one with the same id.
+	obtaining, cancel := context.WithDeadline(ctx, tx.Deadline.Add(-tx.margin))
+	defer cancel()
+
+	for lacks(err) != nil {
+		if tx.refusal != nil {
+			return tx, tx.refusal // Only a run with changes lacks anything.
+		}
+		began := time.Now()
+		err = lacks(err).Obtain(obtaining, &req)
+		next := newMember(&req, tx.began, tx.since)
+		next.Deadline, next.clientDeadline, next.margin = tx.Deadline, tx.clientDeadline, tx.margin
+		tx = next
+		tx.trace("search", began, err)
+		if err != nil {
+			return tx, tx.timedOut(err)
+		}
+		err = m.run(ctx, tx)
+	}
+	return tx, err
 }
 
 // run puts a member into its tenant's queue, and waits until the member has ended.
@@ -74,6 +114,7 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 	}
 	tenant := permit.Tenant
 	tx.placeReceipt(tenant.PartitionBy)
+	tx.declareGuards()
 	tx.chooseLane(permit.View, tenant, m.options.AlwaysLock)
 
 	q := m.queues.enter(m, tenant.Keyspace)
@@ -93,7 +134,7 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 // forbidChanges makes a member fail with a non-nil refusal if its function changes a key. The member still runs,
 // because it may only read, or find its receipt.
 func (tx *member) forbidChanges(refusal error) error {
-	if refusal == nil {
+	if refusal == nil || (tx.IgnoresFreeze && errors.Is(refusal, coord.ErrTenantFrozen)) {
 		return nil
 	}
 	tx.refusal = refusal

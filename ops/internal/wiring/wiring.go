@@ -12,12 +12,13 @@ import (
 // Gate returns the parts of e that execute the requests of applications.
 func Gate(e *engine.Coordinator) *entry.Engine {
 	return &entry.Engine{
-		StartWrite: e.KV.StartWrite, Transactions: e.Transactions, Tenants: e.Tenants, Keys: e.Keys,
+		StartWrite: e.Transactions.StartWrite, Transactions: e.Transactions, Tenants: e.Tenants, Keys: e.Keys,
 		Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, ChargeTo: e.KV.ChargeTo, Now: e.Cluster.Clock.Wall,
 		StampTime: e.StampTime, ClusterVersion: e.ClusterVersion, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
 		Records: e.Cluster.Catalog(),
 		Query:   e.Queries.Query, Indexes: e.Indexes.Known, ChargeEntriesTo: e.KV.ChargeEntriesTo,
 		ChargeScansTo: e.Cluster.ChargeScansTo, WatchTenants: e.Watches.WatchTenants,
+		ChargeSearchesTo: e.Transactions.ChargeSearchesTo,
 	}
 }
 
@@ -26,7 +27,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 	return &admin.Engine{
 		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members,
-		Cluster: e.Cluster, Status: e, Backups: e.Backups, Indexes: e.Indexes,
+		Cluster: e.Cluster, Status: e, Backups: e.Backups, Indexes: e.Indexes, EnforceUnique: e.Unique.Enforce,
 		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate,
 		Explain: e.KV.Explain, Repair: e.Repairs.Repair, Compact: e.Erasure.Compact,
 		SwitchIdempotency: e.Idempotency.Switch, Revocations: e.Cluster.Revocations(),

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -9,6 +10,8 @@ import (
 	"github.com/pairdb/coordinator/coord/backoff"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 )
 
@@ -17,6 +20,7 @@ type Indexes interface {
 	// Create defines an index unless it exists, and returns once every coordinator knows it.
 	Create(context.Context, coord.Index) error
 	// Delete fails with coord.ErrIndexNotFound if there is no such index.
+	// If the argument is unique, Delete removes only that flag.
 	Delete(context.Context, coord.Index) error
 	// List asks the storage nodes for the state of all indexes.
 	List(context.Context) []coord.IndexState
@@ -29,6 +33,9 @@ const maxBuildPause = 300 * time.Millisecond
 func (s *Service) CreateIndex(ctx context.Context, req *pb.CreateIndexRequest) (*pb.CreateIndexResponse, error) {
 	indexes := s.Engine().Indexes
 	x := auditedIndex(ctx, req.Index)
+	if x.Unique {
+		return nil, check.Invalid("unique is set, want EnforceUnique (POST /v1/indexes/unique) for a unique index")
+	}
 	if err := indexes.Create(ctx, x); err != nil {
 		return nil, err
 	}
@@ -49,6 +56,31 @@ func (s *Service) DeleteIndex(ctx context.Context, req *pb.DeleteIndexRequest) (
 	return new(pb.DeleteIndexResponse), s.Engine().Indexes.Delete(ctx, auditedIndex(ctx, req.Index))
 }
 
+// EnforceUnique does the next part of the work that makes an index unique. Like other maintenance, it counts for no
+// tenant's rate of operations.
+func (s *Service) EnforceUnique(ctx context.Context, req *pb.EnforceUniqueRequest) (*pb.EnforceUniqueResponse, error) {
+	x := auditedIndex(ctx, req.Index)
+	after, err := pagetoken.ParseUnique(req.PageToken)
+	if req.TenantId != "" {
+		err = cmp.Or(err, check.Tenant(req.TenantId))
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	uncharged := s.gate.Limiter().DeferScans(ctx, "")
+	request := coord.UniqueRequest{Index: x, Tenant: strings.Clone(req.TenantId), After: after}
+	page, err := s.Engine().EnforceUnique(uncharged, request)
+	return &pb.EnforceUniqueResponse{
+		NextPageToken: pagetoken.ForUnique(page.Next), Stage: string(page.Stage), TenantId: page.Tenant,
+		Keys: int64(page.Keys), Duplicates: convert.Each(page.Duplicates, duplicateMessage), Passed: page.Passed,
+	}, err
+}
+
+func duplicateMessage(d coord.Duplicate) *pb.DuplicateKeys {
+	return &pb.DuplicateKeys{TenantId: d.Tenant, Key: d.Key, OtherKey: d.OtherKey}
+}
+
 // ListIndexes returns all indexes, oldest first.
 func (s *Service) ListIndexes(ctx context.Context, _ *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
 	return &pb.ListIndexesResponse{Indexes: convert.Each(s.Engine().Indexes.List(ctx), indexMessage)}, nil
@@ -59,17 +91,21 @@ func auditedIndex(ctx context.Context, m *pb.IndexDefinition) coord.Index {
 	x := coord.Index{
 		Tenants: coord.TenantPattern(strings.Clone(m.GetTenants())),
 		Prefix:  strings.Clone(m.GetPrefix()), Fields: convert.Each(m.GetFields(), strings.Clone),
+		Unique: m.GetUnique(),
 	}
 	entry.CallOf(ctx).Target = convert.Shorten(m.GetTenants()+" "+x.String(), coord.MaxIDBytes)
 	return x
 }
 
 func definitionMessage(x coord.Index) *pb.IndexDefinition {
-	return &pb.IndexDefinition{Tenants: string(x.Tenants), Prefix: x.Prefix, Fields: x.Fields}
+	return &pb.IndexDefinition{Tenants: string(x.Tenants), Prefix: x.Prefix, Fields: x.Fields, Unique: x.Unique}
 }
 
 func indexMessage(x coord.IndexState) *pb.Index {
-	m := &pb.Index{Tenants: string(x.Tenants), Prefix: x.Prefix, Fields: x.Fields, Usable: x.Usable}
+	m := &pb.Index{
+		Tenants: string(x.Tenants), Prefix: x.Prefix, Fields: x.Fields,
+		Usable: x.Usable, Unique: x.Unique, Checked: x.Checked,
+	}
 	for _, n := range x.Nodes {
 		node := &pb.IndexOnNode{
 			NodeId: n.Node, Complete: n.Complete, Done: n.Done, Problem: n.Stuck,

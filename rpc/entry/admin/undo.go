@@ -118,6 +118,9 @@ func (e *Engine) applyUndo(ctx context.Context, tenant string, u *undo) (outcome
 		done <- err
 	})
 	err := <-done
+	if errors.Is(err, coord.ErrNotUnique) {
+		return pb.UndoChangesResponse_OUTCOME_NOT_UNIQUE, nil
+	}
 	return outcome, err
 }
 

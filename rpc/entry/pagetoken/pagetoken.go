@@ -31,6 +31,7 @@ const (
 	tokenFolder = 'F' // The payload is that of tokenName. The listing continues after the key's folder.
 	tokenExport = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
 	tokenQuery  = 'Q' // The payload is the fields of a coord.QueryCursor.
+	tokenUnique = 'U' // The payload is a coord.UniqueCursor as JSON.
 )
 
 const (

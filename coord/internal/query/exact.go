@@ -1,0 +1,45 @@
+package query
+
+import (
+	"context"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// EntriesRequest asks for a page of the entries of one index, which has no field with [].
+// A wider index would not do: a key can move within it, and so be missed, while it keeps these fields.
+type EntriesRequest struct {
+	Index          *coord.Index
+	Tenant, Prefix string // Prefix is a concrete prefix of Index.
+	// Terms selects the entries with these joined terms. If it is empty, all entries are returned in their order.
+	Terms string
+	After string // After is the result next of the previous page, or empty.
+	Limit int
+
+	// The following fields are the same as in coord.QueryRequest.
+	Budget    coord.Work
+	Account   coord.PageAccount
+	Scheduler coord.Scheduler
+}
+
+// Entries returns the names (see coord.EntryName) of the keys that match, with the promise and the errors of Query.
+// The names lack the terms that the request selects. Any page may be short or empty. At the end, more is false.
+func (r *Runner) Entries(ctx context.Context, req EntriesRequest) (names []string, next string, more bool, _ error) {
+	q := &query{Runner: r, onlyIndex: req.Index}
+	q.QueryRequest = coord.QueryRequest{
+		Tenant: req.Tenant, Prefix: req.Prefix, Count: true, After: &coord.QueryCursor{Name: req.After},
+		Limit: req.Limit, Budget: req.Budget, Account: req.Account, Scheduler: req.Scheduler,
+	}
+	if req.Terms == "" {
+		q.OrderBy = req.Index.Fields
+	} else {
+		q.filter = term.Equalities(req.Index.Fields, req.Terms)
+	}
+
+	page, err := q.execute(ctx)
+	if err != nil || page.Next == nil {
+		return q.names, "", false, err
+	}
+	return q.names, page.Next.Name, true, nil
+}

@@ -1,0 +1,178 @@
+package unique
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/query"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// The check reads the entries of each tenant and concrete prefix in order, so that equal values are neighbours, and
+// fetches no values. No duplicate arises meanwhile. So two keys that share a value at the end have had it all the time,
+// and the query shows both.
+
+// One step of the check takes this many entries, names or tenants.
+const (
+	entriesAtOnce = 500
+	namesAtOnce   = 64
+	tenantsAtOnce = 1000
+)
+
+// check does one step of the stage coord.UniqueChecking.
+func (d *declaration) check(ctx context.Context) error {
+	if d.cursor.Tenant == "" {
+		return d.nextTenant(ctx)
+	}
+
+	var tenantDone bool
+	var err error
+	if prefix, ok := d.index.PrefixOf(string(d.cursor.Start)); ok {
+		tenantDone, err = d.checkEntries(ctx, prefix)
+	} else {
+		tenantDone, err = d.findPrefix(ctx)
+	}
+
+	deleted := errors.Is(err, coord.ErrTenantNotFound) && !d.cursor.OneTenant
+	if deleted || (tenantDone && err == nil) {
+		return d.nextTenant(ctx)
+	}
+	return err
+}
+
+// nextTenant moves the cursor to the next tenant of the index, or ends the check.
+func (d *declaration) nextTenant(ctx context.Context) (err error) {
+	for after := d.cursor.Tenant; !d.cursor.OneTenant; {
+		if len(d.tenants) == 0 {
+			if d.tenants, err = d.Enforcer.Cluster.Tenants.Tenants(ctx, after, tenantsAtOnce); err != nil {
+				return err
+			}
+		}
+		if len(d.tenants) == 0 {
+			break
+		}
+
+		after = d.tenants[0].ID
+		d.tenants = d.tenants[1:]
+		if d.index.Tenants.Match(after) {
+			d.beginTenant(after)
+			return nil
+		}
+	}
+
+	d.cursor.Stage = coord.UniqueDone
+	if d.cursor.OneTenant && !d.cursor.Failed {
+		return nil // One tenant says nothing about the others.
+	}
+	return d.Indexes.SetChecked(ctx, d.index, d.cursor.FlaggedIn, !d.cursor.Failed)
+}
+
+func (d *declaration) beginTenant(id string) {
+	d.cursor.Tenant = id
+	d.continueAt(d.literalPrefix())
+}
+
+// continueAt moves the cursor to a key of the same tenant.
+func (d *declaration) continueAt(start string) {
+	d.cursor.Start = []byte(start)
+	d.cursor.Name = nil
+	d.cursor.Holder = nil
+}
+
+// literalPrefix returns what all concrete prefixes begin with.
+func (d *declaration) literalPrefix() string {
+	literal, _, _ := strings.Cut(d.index.Prefix, "*/")
+	return literal
+}
+
+// findPrefix moves the cursor towards the next concrete prefix that has keys.
+func (d *declaration) findPrefix(ctx context.Context) (tenantDone bool, _ error) {
+	literal := d.literalPrefix()
+	listed, err := d.List(ctx, coord.KeysRequest{
+		Tenant: d.cursor.Tenant, Prefix: literal, Start: string(d.cursor.Start), Limit: namesAtOnce,
+	})
+	if err != nil {
+		return false, err
+	}
+
+	for _, key := range listed.Keys {
+		if prefix, ok := d.index.PrefixOf(key); ok {
+			d.continueAt(prefix)
+			return false, nil
+		}
+	}
+	if listed.Next == nil {
+		return true, nil
+	}
+	d.continueAt(listed.Next.Key + "\x01") // No key contains NUL, so this is the next possible name.
+	return false, nil
+}
+
+// checkEntries checks the next entries of a concrete prefix.
+func (d *declaration) checkEntries(ctx context.Context, prefix string) (tenantDone bool, _ error) {
+	names, next, more, err := d.Enforcer.Queries.Entries(ctx, query.EntriesRequest{
+		Index: &d.index, Tenant: d.cursor.Tenant, Prefix: prefix, After: string(d.cursor.Name), Limit: entriesAtOnce,
+	})
+	if err != nil {
+		return false, err
+	}
+	for _, name := range names {
+		if err := d.checkEntry(ctx, name); err != nil {
+			return false, err
+		}
+	}
+	d.page.Keys += len(names)
+
+	if more {
+		d.cursor.Name = []byte(next)
+		return false, nil
+	}
+	d.continueAt(coord.IntervalOf(prefix, "", "").High)
+	return d.index.Prefix == d.literalPrefix(), nil
+}
+
+// checkEntry compares an entry with that of the cursor's holder.
+func (d *declaration) checkEntry(ctx context.Context, name string) error {
+	terms, key := splitEntry(name)
+	held, holder := splitEntry(string(d.cursor.Holder))
+	if terms != held || !term.IsValue(terms) {
+		d.cursor.Holder = []byte(name)
+		return nil
+	}
+
+	// A query is no snapshot, and the value may have moved from one key to the other.
+	still, err := d.whichHave(ctx, terms, holder, key)
+	switch {
+	case err != nil:
+		return err
+	case !still[0]:
+		d.cursor.Holder = []byte(name)
+	case still[1]:
+		d.cursor.Failed = true
+		d.page.Duplicates = append(d.page.Duplicates, coord.Duplicate{Tenant: d.cursor.Tenant, Key: holder, OtherKey: key})
+	}
+	return nil
+}
+
+// splitEntry is the inverse of coord.EntryName.
+func splitEntry(name string) (terms, key string) {
+	key = coord.KeyOfEntry(name)
+	return name[:max(len(name)-len(key)-1, 0)], key
+}
+
+// whichHave reads some keys at one moment, and reports for each whether it has a value.
+func (d *declaration) whichHave(ctx context.Context, terms string, keys ...string) ([]bool, error) {
+	read := func(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+		have := make([]bool, len(keys))
+		for i, key := range keys {
+			found, _ := view.Get(key) // The key is declared.
+			have[i] = valuesIn([]*coord.Index{&d.index}, key, &found)[0] == terms
+		}
+		return nil, have, nil
+	}
+	result, err := d.Enforcer.Transact(ctx, coord.TransactionRequest{Tenant: d.cursor.Tenant, Reads: keys, Run: read})
+	have, _ := result.Response.([]bool)
+	return have, err
+}

@@ -1,0 +1,33 @@
+// Package unique enforces unique indexes. Every write of a client passes through its Enforcer.
+//
+// Nothing is stored for a value. A write that takes a value asks the index who has it, and a guard key shows that
+// nobody has taken it since. This is optimistic concurrency control (Kung and Robinson, "On Optimistic Methods for
+// Concurrency Control", 1981), in which the guard materializes the conflict on a value that no key has yet (Fekete et
+// al., "Making Snapshot Isolation Serializable", 2005).
+//
+// A change takes a value if its key did not have the value, or now keeps it longer. It frees a value if the key no
+// longer has it, or keeps it less long. A key is covered if a unique index applies to it.
+//
+// # Writes
+//
+//  1. Every write of a covered key is a transaction (key.go). Package kv refuses any other.
+//  2. A search reads the value's guard at quorum, and only then queries the index (search.go).
+//  3. A transaction that takes a value is refused if the search has found a key that the transaction does not change,
+//     or if two of its keys would have the value. Otherwise it compares the guard, and writes it (transaction.go).
+//  4. A transaction that frees a value takes locks. A round that fails can leave a version on one node, which would
+//     hide the value from a query. An unlock happens only after the commit.
+//
+// The invariant: no taking commits while another key has the value. Suppose that T takes x while K has it. Every taking
+// changes the guard, so K has had x since before T's query. Each later version of K has x or a lock, whoever copies it.
+// So every quorum shows K, and T is refused.
+//
+// A transaction's function cannot wait. So a run that lacks a search or locks ends without a receipt, and the
+// transaction begins again once it has them. Only a run refuses, because only a run has seen that no receipt exists.
+//
+// # Declaring
+//
+// A declaration builds the plain index, sets its flag, waits, and then looks for older duplicates (declare.go and
+// check.go). After the wait, every running write has seen the flag, and has searched after the last one that had not.
+//
+// The command "make test PART=unique" tests this package.
+package unique

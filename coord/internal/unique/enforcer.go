@@ -1,0 +1,55 @@
+package unique
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/query"
+	"github.com/pairdb/coordinator/coord/internal/txn"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// Enforcer is a txn.Manager whose writes obey the unique indexes. It is safe for concurrent use, and must not be
+// copied. All exported fields are required.
+type Enforcer struct {
+	*txn.Manager
+	Cluster *cluster.Cluster
+	Queries *query.Runner
+	// StartPlainWrite is kv.Executor.StartWrite.
+	StartPlainWrite func(context.Context, coord.WriteRequest, coord.Waiter)
+	WriteTimeout    time.Duration
+
+	payer   atomic.Pointer[coord.SearchPayer]
+	running atomic.Int64 // running counts the calls of Transact.
+}
+
+// ChargeSearchesTo makes tenants pay for searches, and for the parsing of values. Until then, these are free.
+func (e *Enforcer) ChargeSearchesTo(payer coord.SearchPayer) { e.payer.Store(&payer) }
+
+// Transact is txn.Manager.Transact, but fails with a *coord.NotUniqueError instead of making a duplicate.
+// A transaction that takes a value can also fail as a query does.
+func (e *Enforcer) Transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
+	e.running.Add(1)
+	defer e.running.Add(-1)
+	t := &transaction{enforcer: e, ctx: ctx, tenant: req.Tenant, deadline: req.Deadline, function: req.Run}
+	req.Run = t.run
+	return e.Manager.Transact(ctx, req)
+}
+
+// indexes returns the newest definitions. They are at least as new as the lease of any earlier cluster.Permit.
+func (e *Enforcer) indexes() []coord.Index { return e.Cluster.View().Topology.Indexes }
+
+func (e *Enforcer) covers(tenant, key string) bool {
+	return term.HasUniqueIndex(e.indexes(), tenant, key)
+}
+
+// deadlineOr returns a request's deadline, or the end of the write timeout if it has none.
+func (e *Enforcer) deadlineOr(deadline time.Time) time.Time {
+	if deadline.IsZero() {
+		return time.Now().Add(e.WriteTimeout)
+	}
+	return deadline
+}

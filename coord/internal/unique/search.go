@@ -1,0 +1,147 @@
+package unique
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/query"
+	"github.com/pairdb/coordinator/coord/panics"
+	"github.com/pairdb/coordinator/ring"
+)
+
+const (
+	// guardLife is when a guard expires. Its version stays as long as a tombstone, and so outlasts every search.
+	guardLife = time.Hour
+	// maxTagBytes limits the hash tag that a guard takes from its prefix.
+	maxTagBytes = 200
+	// searchesAtOnce limits the concurrent searches of one transaction.
+	searchesAtOnce = 16
+	// searchOperations is what a search costs besides the entries that it visits: a read and a query.
+	searchOperations = 2
+)
+
+// guardOf returns the key that every taking of a value changes. All releases must compute the same name.
+//
+// Values share 65,536 guards, so that their number is bounded, and a name says little about a value. With far fewer,
+// a transaction with many values would always meet one that others have changed.
+func guardOf(v value) string {
+	hash := sha256.Sum256([]byte(v.prefix + "\x00" + v.terms))
+	name := coord.GuardKey(binary.BigEndian.Uint16(hash[:]))
+	if tag, ok := ring.HashTag(v.prefix); ok && len(tag) <= maxTagBytes {
+		name += "{" + tag + "}" // The guard then has the replicas of the keys, which can commit in one round.
+	}
+	return name
+}
+
+// search is what a transaction has learned of one value.
+type search struct {
+	guard   string
+	version coord.ChangeID // version is that of the guard, from before the query.
+	holders []string       // holders are keys that had the value.
+	// complete is set if holders lacks no key that has had the value throughout the search.
+	complete bool
+}
+
+// foundOtherKey reports whether a key had the value, and is not among some changes.
+func (s *search) foundOtherKey(changes map[string]coord.Mutation) bool {
+	return slices.ContainsFunc(s.holders, func(key string) bool { return changes[key].Kind == coord.MutationNone })
+}
+
+// stillHolds reports whether nobody has taken the value since the search. The view also shows the changes of the
+// earlier transactions in the same batch.
+func (s *search) stillHolds(view coord.ReadView) bool {
+	guard, collected := view.Get(s.guard)
+	return collected && guard.Change == s.version
+}
+
+// prerequisites is the error of a run that lacks searches or locks. It implements coord.Prerequisite.
+type prerequisites struct {
+	*transaction
+	takings     []taking // takings are all of that run.
+	unsearched  []taking // unsearched are those without a search that still holds.
+	changedKeys int
+	locks       bool
+}
+
+func (p *prerequisites) Error() string {
+	return "the transaction lacks searches or locks for its unique values"
+}
+
+// Obtain implements coord.Prerequisite.
+func (p *prerequisites) Obtain(ctx context.Context, req *coord.TransactionRequest) error {
+	found := make([]search, len(p.unsearched))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(searchesAtOnce)
+	for i, taken := range p.unsearched {
+		group.Go(func() (err error) {
+			defer panics.Catch(&err)
+			// Duplicates from before the declaration may be many, but one more than all changed keys settles the matter.
+			found[i], err = p.search(ctx, taken, p.changedKeys+1)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return fmt.Errorf("search a unique index: %w", err)
+	}
+
+	// The searches for values that an earlier run has taken are dropped, so that the guards stay few.
+	searches := make(map[value]search, len(p.takings))
+	req.Guards = nil
+	for _, taken := range p.takings {
+		searches[taken.value] = p.searches[taken.value]
+		req.Guards = append(req.Guards, guardOf(taken.value))
+	}
+	for i, taken := range p.unsearched {
+		searches[taken.value] = found[i]
+	}
+	p.searches = searches
+	req.TakesLocks = req.TakesLocks || p.locks
+	return nil
+}
+
+// search finds the keys that have a value, up to a number.
+func (t *transaction) search(ctx context.Context, taken taking, most int) (search, error) {
+	e := t.enforcer
+	entries := query.EntriesRequest{Index: taken.definition, Tenant: t.tenant, Prefix: taken.prefix, Terms: taken.terms}
+	if payer := e.payer.Load(); payer != nil {
+		deadline, _ := ctx.Deadline()
+		account := (*payer).BeginSearch(ctx, t.tenant, deadline)
+		defer account.End()
+		account.Charge(coord.Work{Names: searchOperations * coord.NamesPerOperation})
+		ctx = account
+		entries.Budget = account.Budget()
+		entries.Account = account
+		entries.Scheduler = *payer
+	}
+
+	// In the other order, a key could take the value between the two steps, and neither would show it.
+	s := search{guard: guardOf(taken.value)}
+	guard, err := e.Read(ctx, coord.ReadRequest{Tenant: t.tenant, Key: s.guard, Level: coord.Quorum})
+	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
+		return search{}, err
+	}
+	s.version = guard.Change
+
+	// Any page may be empty, so only the end of the query shows an absence.
+	for !s.complete && len(s.holders) < most {
+		entries.Limit = most - len(s.holders)
+		names, next, more, err := e.Queries.Entries(ctx, entries)
+		if err != nil {
+			return search{}, err
+		}
+		for _, name := range names {
+			s.holders = append(s.holders, coord.KeyOfEntry(name))
+		}
+		entries.After = next
+		s.complete = !more
+	}
+	return s, nil
+}

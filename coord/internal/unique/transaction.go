@@ -1,0 +1,185 @@
+package unique
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// transaction wraps the function of one transaction. The engine never runs it while a search is in progress.
+type transaction struct {
+	enforcer *Enforcer
+	ctx      context.Context
+	tenant   string
+	deadline time.Time // deadline is the request's, and may be zero.
+	function coord.TransactionFunc
+
+	// searches has the values whose guards the request declares now.
+	searches map[value]search
+}
+
+// value is what only one key of a tenant may have.
+type value struct {
+	index  coord.IndexID
+	prefix string // prefix is the concrete prefix of the keys.
+	terms  string
+}
+
+// taking is a change that takes a value.
+type taking struct {
+	value
+	definition *coord.Index
+	key        string
+}
+
+// effects is what the changes of one run do to values.
+type effects struct {
+	takings []taking
+	frees   bool
+	holders map[value]int // holders counts the changed keys that will have each value.
+}
+
+// run is the coord.TransactionFunc that the engine calls.
+func (t *transaction) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+	changes, response, err := t.function(view)
+	if err != nil {
+		return changes, response, err
+	}
+	found, err := t.effectsOf(view, changes)
+	if err != nil || (len(found.takings) == 0 && !found.frees) {
+		return changes, response, err
+	}
+	if len(found.takings) > coord.MaxTakenValues {
+		return nil, nil, fmt.Errorf("%w: it gives its keys %d values of unique indexes, want at most %d",
+			coord.ErrTransactionLimit, len(found.takings), coord.MaxTakenValues)
+	}
+
+	lacks := &prerequisites{transaction: t, takings: found.takings, changedKeys: len(changes), locks: found.frees}
+	guarded := maps.Clone(changes)
+	for _, taken := range found.takings {
+		s, searched := t.searches[taken.value]
+		if found.holders[taken.value] > 1 || s.foundOtherKey(changes) {
+			return nil, nil, &coord.NotUniqueError{Key: taken.key, Fields: taken.definition.Fields}
+		}
+		if !searched || !s.complete || !s.stillHolds(view) {
+			lacks.unsearched = append(lacks.unsearched, taken)
+			continue
+		}
+		guarded[s.guard] = coord.Mutation{Kind: coord.MutationSet, Expires: view.Now.Add(guardLife).UnixNano()}
+	}
+
+	if len(lacks.unsearched) > 0 || (found.frees && view.InRound) {
+		return nil, nil, lacks
+	}
+	return guarded, response, nil
+}
+
+// keyChange is a covered key before and after a transaction.
+type keyChange struct {
+	key           string
+	before, after coord.State
+}
+
+// effectsOf parses the covered keys among some changes. Large values wait for a CPU slot of the tenant.
+func (t *transaction) effectsOf(view coord.ReadView, changes map[string]coord.Mutation) (found effects, _ error) {
+	indexes := t.enforcer.indexes() // A transaction may have waited for long, so each run needs the newest ones.
+	var covered []keyChange
+	bytes := 0
+	for key, change := range changes {
+		if change.Kind == coord.MutationNone || !term.HasUniqueIndex(indexes, t.tenant, key) {
+			continue
+		}
+		c := keyChange{key: key, after: change.State()}
+		c.before, _ = view.Get(key) // Without the key, the engine ignores this run.
+		if end(&c.after) <= view.Now.UnixNano() {
+			c.after = coord.State{}
+		}
+		covered = append(covered, c)
+		bytes += len(c.before.Value) + len(c.after.Value)
+	}
+	if len(covered) == 0 {
+		return effects{}, nil
+	}
+	return t.parse(indexes, covered, bytes)
+}
+
+// parse returns the effects of changes whose values have a total of bytes.
+func (t *transaction) parse(indexes []coord.Index, covered []keyChange, bytes int) (effects, error) {
+	// The order decides which key an error names.
+	slices.SortFunc(covered, func(a, b keyChange) int { return strings.Compare(a.key, b.key) })
+	found := effects{holders: map[value]int{}}
+	work := func() {
+		for i := range covered {
+			found.add(uniqueIndexesOf(indexes, t.tenant, covered[i].key), &covered[i])
+		}
+	}
+
+	if payer := t.enforcer.payer.Load(); payer != nil && bytes > coord.CheapBytes {
+		err := (*payer).Compute(t.ctx, t.tenant, t.enforcer.deadlineOr(t.deadline), 0, work)
+		return found, err
+	}
+	work()
+	return found, nil
+}
+
+func uniqueIndexesOf(all []coord.Index, tenant, key string) (covering []*coord.Index) {
+	for i := range all {
+		if all[i].Unique && term.Covers(&all[i], tenant, key) {
+			covering = append(covering, &all[i])
+		}
+	}
+	return covering
+}
+
+// add notes what a change does in each of the unique indexes that cover its key.
+func (e *effects) add(indexes []*coord.Index, c *keyChange) {
+	before := valuesIn(indexes, c.key, &c.before)
+	after := valuesIn(indexes, c.key, &c.after)
+	for i, x := range indexes {
+		// With a slow clock, a longer life could bring back a value that another key has taken since its expiry.
+		// A shorter one that has failed could hide the value. So both count like a change of the value.
+		differs := before[i] != after[i]
+		if before[i] != "" && (differs || end(&c.after) < end(&c.before)) {
+			e.frees = true
+		}
+		if after[i] == "" {
+			continue
+		}
+
+		prefix, _ := x.PrefixOf(c.key)
+		v := value{x.ID(), prefix, after[i]}
+		e.holders[v]++
+		if differs || end(&c.after) > end(&c.before) {
+			e.takings = append(e.takings, taking{v, x, c.key})
+		}
+	}
+}
+
+// valuesIn returns the terms of a key in each of some unique indexes, or "" where it has no value.
+func valuesIn(indexes []*coord.Index, key string, state *coord.State) []string {
+	values := make([]string, len(indexes))
+	if !state.Exists || state.Type != coord.TypeString {
+		return values
+	}
+	for i, entries := range new(term.Document).EntriesIn(indexes, key, state.Value) {
+		if len(entries.Elements) == 1 && term.IsValue(entries.Elements[0]) {
+			values[i] = entries.Elements[0]
+		}
+	}
+	return values
+}
+
+// end returns when a value expires, in nanoseconds since 1970.
+func end(state *coord.State) int64 {
+	if state.Expires == 0 {
+		return math.MaxInt64
+	}
+	return state.Expires
+}

@@ -1,0 +1,88 @@
+package term
+
+import (
+	"crypto/sha256"
+	"slices"
+	"strings"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// HasUniqueIndex reports whether a unique one of some indexes applies to a tenant's key.
+func HasUniqueIndex(indexes []coord.Index, tenant, key string) bool {
+	for i := range indexes {
+		if indexes[i].Unique && Covers(&indexes[i], tenant, key) {
+			return true
+		}
+	}
+	return false
+}
+
+// CheckUnique is CheckIndex for a unique index.
+func CheckUnique(x *coord.Index) error {
+	if at := slices.IndexFunc(x.Fields, IsArray); at >= 0 {
+		return invalid("fields: %.64q has several values for one key, want fields without [] in a unique index",
+			x.Fields[at])
+	}
+	return CheckIndex(x)
+}
+
+// IsValue reports whether a result of Document.Join must be unique. It need not if one of its terms is null, or that of
+// an object, an array or an outsized number.
+func IsValue(joined string) bool {
+	for _, term := range split(joined) {
+		if term[0] == typeNull || term[0] == typeOther {
+			return false
+		}
+	}
+	return true
+}
+
+// Equalities returns the filter that passes the documents for which Document.Join of some fields has a result.
+func Equalities(fields []string, joined string) (filter Filter) {
+	for i, term := range split(joined) {
+		filter = append(filter, Condition{Field: fields[i], Operator: "=", Terms: []coord.Interval{WithPrefix(term)}})
+	}
+	return filter
+}
+
+// split is the inverse of joining terms.
+func split(joined string) (terms []string) {
+	for joined != "" {
+		n := min(firstTermBytes(joined), len(joined))
+		terms = append(terms, joined[:n])
+		joined = joined[n:]
+	}
+	return terms
+}
+
+// firstTermBytes returns the length of the term with which some bytes begin. The result is positive for any bytes.
+func firstTermBytes(joined string) int {
+	const beforeDigits = 4
+	switch kind := joined[0]; {
+	case kind == typeBoolean, kind == typeNumber && (len(joined) <= beforeDigits || joined[1] == zero):
+		return 2
+	case kind == typeNumber:
+		end := byte(0)
+		if joined[1] == negative {
+			end = ^end
+		}
+		return beforeDigits + strings.IndexByte(joined[beforeDigits:], end) + 1
+	case kind == typeText:
+		return textTermBytes(joined)
+	}
+	return 1
+}
+
+func textTermBytes(joined string) int {
+	for i := 1; i+1 < len(joined); i++ {
+		switch {
+		case joined[i] != 0:
+		case joined[i+1] == endOfText:
+			return i + 2
+		case joined[i+1] == hashFollows:
+			return i + 2 + sha256.Size
+		}
+	}
+	return len(joined)
+}

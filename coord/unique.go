@@ -1,0 +1,95 @@
+package coord
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// MaxTakenValues limits the values of unique indexes that one transaction gives to keys.
+const MaxTakenValues = 100
+
+// ErrNotUnique is the error of a write that would give two keys the same value in a unique index.
+var ErrNotUnique = errors.New("not unique")
+
+// NotUniqueError is an ErrNotUnique. It names the writer's own key, and neither the value nor the key that has it.
+type NotUniqueError struct {
+	Key    string
+	Fields []string
+}
+
+func (e *NotUniqueError) Error() string {
+	return fmt.Sprintf("%v: another key has the same %s as %q; want a value that no other key of the prefix has",
+		ErrNotUnique, strings.Join(e.Fields, " and "), e.Key)
+}
+
+func (e *NotUniqueError) Unwrap() error { return ErrNotUnique }
+
+// ErrBecameUnique refuses a write that has begun outside a transaction, just before its key got a unique index.
+var ErrBecameUnique = fmt.Errorf("%w: it has just become unique; send the write again", ErrIndexBuilding)
+
+// SearchPayer makes tenants pay for the work that unique indexes add to their writes. It is safe for concurrent use.
+type SearchPayer interface {
+	Scheduler
+	// BeginSearch opens an account for one search of an admitted request. The caller must call End.
+	BeginSearch(ctx context.Context, tenant string, deadline time.Time) SearchAccount
+}
+
+// SearchAccount pays for the pages of one search, and is the context for their scans.
+type SearchAccount interface {
+	context.Context
+	PageAccount
+	// Budget returns QueryRequest.Budget.
+	Budget() Work
+	// End pays for the rest of the work, and frees the memory.
+	End()
+}
+
+// UniqueRequest asks for the next part of the work that makes an index unique.
+type UniqueRequest struct {
+	Index Index
+	// A non-empty Tenant asks only for the duplicates of that tenant, in an index that is unique already.
+	Tenant string
+	After  *UniqueCursor // After is UniquePage.Next of the previous part, or nil.
+}
+
+// UniqueStage is how far the declaration of a unique index is.
+type UniqueStage string
+
+// A declaration passes through these stages in order.
+const (
+	UniqueBuilding UniqueStage = "building" // The storage nodes build the index.
+	UniqueWaiting  UniqueStage = "waiting"  // The writes that began without knowing of the flag come to their end.
+	UniqueChecking UniqueStage = "checking" // The index is searched for older duplicates.
+	UniqueDone     UniqueStage = "done"
+)
+
+// UniqueCursor is where a declaration continues, at any coordinator. It contains values, and so belongs in no log.
+type UniqueCursor struct {
+	Index     IndexID
+	OneTenant bool // OneTenant is set if the request has a Tenant.
+	Stage     UniqueStage
+	FlaggedIn uint64        // FlaggedIn is that of the Index, once it is unique.
+	Waited    time.Duration // Waited sums up the coordinators' sleep, so that no two clocks are compared.
+
+	Tenant string // Tenant is the one that is being checked.
+	Start  []byte // Start is the lowest key of that tenant which may be unchecked.
+	// Name is the last entry that was checked under the prefix Start, and Holder that of a key with the last value.
+	Name, Holder []byte
+	Failed       bool // Failed is set once duplicates were found.
+}
+
+// UniquePage is the result of a UniqueRequest.
+type UniquePage struct {
+	Next       *UniqueCursor // Next is nil at the end.
+	Stage      UniqueStage
+	Tenant     string // Tenant is the one that was checked last.
+	Keys       int    // Keys counts those that this part has checked.
+	Duplicates []Duplicate
+	Passed     bool // Passed is set at the end, unless some part has found duplicates.
+}
+
+// Duplicate is two keys of a tenant that had the same value at one moment.
+type Duplicate struct{ Tenant, Key, OtherKey string }
