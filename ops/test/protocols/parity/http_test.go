@@ -132,6 +132,7 @@ var httpExamples = map[string]struct {
 	"create-tenant":          {ofCluster, "", `{"tenant_id":"{tenant}"}`},
 	"create-index":           {ofCluster, "", `{"tenants":"*","prefix":"","fields":["a"]}`},
 	"delete-index":           {ofCluster, "", `{"tenants":"*","prefix":"","fields":["a"]}`},
+	"enforce-unique":         {ofCluster, "", `{"tenants":"*","prefix":"","fields":["a"]}`},
 	"list-indexes":           {ofCluster, "", ""},
 	"list-tenants":           {ofCluster, "", ""},
 	"set-tenant-limits":      {ofCluster, "", `{"concurrency":0}`},
