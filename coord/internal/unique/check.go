@@ -125,12 +125,15 @@ func (d *declaration) checkEntries(ctx context.Context, prefix string) (tenantDo
 	}
 	d.page.Keys += len(names)
 
-	if more {
+	switch {
+	case more:
 		d.cursor.Name = []byte(next)
-		return false, nil
+	case d.index.Prefix == d.literalPrefix():
+		return true, nil // Without a *, there is no other prefix.
+	default:
+		d.continueAt(term.WithPrefix(prefix).High)
 	}
-	d.continueAt(coord.IntervalOf(prefix, "", "").High)
-	return d.index.Prefix == d.literalPrefix(), nil
+	return false, nil
 }
 
 // checkEntry compares an entry with that of the cursor's holder.
