@@ -47,7 +47,7 @@ type ReadView struct {
 // Obtain, and then begins the transaction again, with the same deadline.
 type Prerequisite interface {
 	error
-	// Obtain may change Guards and TakesLocks. The context has a deadline. An error ends the transaction without effect.
+	// Obtain may change Guards and TakesLocks. The context has a deadline. An error ends the transaction.
 	Obtain(context.Context, *TransactionRequest) error
 }
 

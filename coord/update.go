@@ -150,8 +150,9 @@ type UpdateResult struct {
 	Duplicate bool
 	// Unchanged is set if the UpdateFunc has run and left the value as it was, so that Change is another request's.
 	Unchanged bool
-	// UnknownChange is the same as in WriteResult.
+	// UnknownChange and Fetched are the same as in WriteResult.
 	UnknownChange bool
+	Fetched       int
 	// Blocked means that the UpdateFunc has not run, because of the transaction named by Lock or, if Lock is zero,
 	// another request's claim (Priority). Only the engine sees a blocked result, and then waits and tries again.
 	Blocked bool

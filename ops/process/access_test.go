@@ -68,6 +68,7 @@ var rules = map[string]struct{ tenant, allTenants, admin, storage bool }{
 	"QueryKeys":               {tenant: true},
 	"CreateIndex":             {admin: true},
 	"DeleteIndex":             {admin: true},
+	"EnforceUnique":           {admin: true},
 	"ListIndexes":             {admin: true},
 	"CreateTenant":            {admin: true},
 	"UpdateReplicationFactor": {admin: true},

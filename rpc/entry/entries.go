@@ -50,6 +50,11 @@ func (o *Operation) prepayEntries(r *KeyRequest) {
 	}
 
 	bytes := int(entriesBytes(indexes, r.Key, r.Value))
+	if o.gate.Checker.hasUniqueIndex(r.Tenant, r.Key) {
+		// The write runs as a transaction, which would charge them again. Its slot keeps a pipeline from running ahead.
+		o.unpaidEntries = bytes
+		return
+	}
 	o.prepaid += bytes
 	if o.Group != nil {
 		o.Group.grant.Charge(bytes)

@@ -47,6 +47,8 @@ type Operation struct {
 	account     limit.Account // account is charged for heldBytes.
 	heldBytes   int           // heldBytes is how much of the response counts as the tenant's memory, until Release.
 	leftLimiter atomic.Bool   // leftLimiter is set once pass has been given back.
+	// unpaidEntries is the size of the index entries that only the engine charges, although the admission knew them.
+	unpaidEntries int
 
 	// The following fields are for the log of writes.
 	transaction *Transaction // transaction is nil for an operation on one key.
@@ -274,6 +276,10 @@ var _ coord.Waiter = (*Operation)(nil)
 
 // Written receives the result of a write or delete, and ends the operation.
 func (o *Operation) Written(r coord.WriteResult, err error) {
+	if o.Group != nil {
+		// A batch pays for this from its own share, or it would get the tenant's other requests rejected.
+		o.Group.grant.Fetched(r.Fetched + o.unpaidEntries)
+	}
 	o.leave(err)
 	o.Write = r
 	if o.hasIdempotencyKey {

@@ -114,6 +114,6 @@ func (o *Operation) updated(r coord.UpdateResult, err error) {
 	o.Number, _ = r.Response.(int64)
 	o.Written(coord.WriteResult{
 		Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate,
-		UnknownChange: r.UnknownChange,
+		UnknownChange: r.UnknownChange, Fetched: r.Fetched,
 	}, err)
 }

@@ -136,6 +136,7 @@ func goodRequests() map[string]proto.Message {
 		"RevokeTokens":           &coordinatorpb.RevokeTokensRequest{TenantId: "t"},
 		"CreateIndex":            &coordinatorpb.CreateIndexRequest{},
 		"DeleteIndex":            &coordinatorpb.DeleteIndexRequest{},
+		"EnforceUnique":          &coordinatorpb.EnforceUniqueRequest{},
 		"ListIndexes":            &coordinatorpb.ListIndexesRequest{},
 		"CompactNodes":           &coordinatorpb.CompactNodesRequest{},
 		"ListRevocations":        &coordinatorpb.ListRevocationsRequest{},

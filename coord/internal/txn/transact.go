@@ -74,8 +74,17 @@ func lacks(err error) coord.Prerequisite {
 	return prerequisite
 }
 
-// runAgain continues a transaction whose member has ended with a coord.Prerequisite. Each further attempt has a new
-// member, with the age and the deadline of the first. The result is the last member, and its error.
+// successor returns the member for a further attempt. It keeps the age and the deadline.
+func (tx *member) successor(req *coord.TransactionRequest) *member {
+	next := newMember(req, tx.began, tx.since)
+	next.Deadline = tx.Deadline
+	next.clientDeadline = tx.clientDeadline
+	next.margin = tx.margin
+	return next
+}
+
+// runAgain continues a transaction whose member has ended with a coord.Prerequisite. The result is the member of the
+// last attempt, and its error.
 func (m *Manager) runAgain(ctx context.Context, req coord.TransactionRequest, tx *member, err error) (*member, error) {
 	ctx = guard.Pinned(ctx) // What was obtained in one tenant says nothing about a later one with the same id.
 	obtaining, cancel := context.WithDeadline(ctx, tx.Deadline.Add(-tx.margin))
@@ -87,9 +96,7 @@ func (m *Manager) runAgain(ctx context.Context, req coord.TransactionRequest, tx
 		}
 		began := time.Now()
 		err = lacks(err).Obtain(obtaining, &req)
-		next := newMember(&req, tx.began, tx.since)
-		next.Deadline, next.clientDeadline, next.margin = tx.Deadline, tx.clientDeadline, tx.margin
-		tx = next
+		tx = tx.successor(&req)
 		tx.trace("search", began, err)
 		if err != nil {
 			return tx, tx.timedOut(err)

@@ -154,7 +154,8 @@ func (d *declaration) checkEntry(ctx context.Context, name string) error {
 		d.cursor.Holder = []byte(name)
 	case still[1]:
 		d.cursor.Failed = true
-		d.page.Duplicates = append(d.page.Duplicates, coord.Duplicate{Tenant: d.cursor.Tenant, Key: holder, OtherKey: key})
+		found := coord.Duplicate{Tenant: d.cursor.Tenant, Key: holder, OtherKey: key}
+		d.page.Duplicates = append(d.page.Duplicates, found)
 	}
 	return nil
 }

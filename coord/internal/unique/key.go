@@ -46,11 +46,13 @@ func (e *Enforcer) Update(ctx context.Context, req coord.UpdateRequest) (coord.U
 func (e *Enforcer) updateAndCallBack(
 	ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error),
 ) {
+	defer panics.Handle(e.Cluster.ReportPanic) // Only the callback can panic here.
 	callback(e.change(ctx, &keyWrite{UpdateRequest: req}))
 }
 
 // write runs a plain write or delete as an update.
 func (e *Enforcer) write(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
+	defer panics.Handle(e.Cluster.ReportPanic) // Only the waiter can panic here.
 	update := coord.UpdateRequest{
 		Tenant: req.Tenant, Key: req.Key, Prepaid: len(req.Value), Deadline: req.Deadline, Trace: req.Trace,
 		Update: func(_ coord.State, now time.Time) (coord.Mutation, any) { return mutationOf(&req, now), nil },
@@ -70,6 +72,7 @@ func (e *Enforcer) write(ctx context.Context, req coord.WriteRequest, w coord.Wa
 	r, err := e.change(ctx, &keyWrite{UpdateRequest: update, rejection: req.Rejection, takesLocks: req.Delete})
 	w.Written(coord.WriteResult{
 		Replicas: r.Replicas, Level: r.Level, Duplicate: r.Duplicate, Change: r.Change, UnknownChange: r.UnknownChange,
+		Fetched: r.Fetched,
 	}, err)
 }
 
@@ -89,6 +92,7 @@ type keyWrite struct {
 	coord.UpdateRequest
 	rejection  error // rejection is coord.WriteRequest.Rejection.
 	takesLocks bool
+	fetched    int // fetched sums up the sizes of the values that all runs have found.
 
 	// These fields describe the last run of the function.
 	found  coord.State
@@ -121,7 +125,7 @@ func (e *Enforcer) change(ctx context.Context, w *keyWrite) (result coord.Update
 	}
 
 	result = coord.UpdateResult{
-		Response: done.Response, Duplicate: done.Duplicate,
+		Response: done.Response, Duplicate: done.Duplicate, Fetched: w.fetched,
 		Level: coord.Quorum, Replicas: coord.Majority(tenant.ReplicationFactor),
 	}
 	switch {
@@ -173,8 +177,10 @@ func (w *keyWrite) run(
 
 	var change coord.Mutation
 	w.found, _ = view.Get(w.Key) // The key is declared.
+	w.fetched += len(w.found.Value)
 	update := func() { change, response = w.Update(w.found, view.Now) }
-	if w.Scheduler != nil && w.Cost+len(w.found.Value) > coord.ShortValueBytes {
+	costly := w.Cost > coord.CheapBytes || len(w.found.Value) > coord.ShortValueBytes
+	if costly && w.Scheduler != nil {
 		err = w.Scheduler.Compute(ctx, w.Tenant, deadline, len(w.found.Value), update)
 	} else {
 		update()

@@ -83,7 +83,7 @@ func (p *prerequisites) Obtain(ctx context.Context, req *coord.TransactionReques
 	for i, taken := range p.unsearched {
 		group.Go(func() (err error) {
 			defer panics.Catch(&err)
-			// Duplicates from before the declaration may be many, but one more than all changed keys settles the matter.
+			// Older duplicates may be many, but one more than all changed keys settles the matter.
 			found[i], err = p.search(ctx, taken, p.changedKeys+1)
 			return err
 		})

@@ -251,11 +251,17 @@ func (c *Cluster) Get(key string) string {
 
 // Put writes a key of Tenant at quorum. An empty value deletes the key.
 func (c *Cluster) Put(key, value string) {
-	_, err := c.Engine().KV.Write(c.ctx, coord.WriteRequest{
-		Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == "",
-	})
-	c.Must(err)
+	req := coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == ""}
+	done := make(writeWaiter, 1)
+	c.Engine().Transactions.StartWrite(c.ctx, req, done)
+	c.Must(<-done)
 }
+
+// writeWaiter receives the error of a write.
+type writeWaiter chan error
+
+func (w writeWaiter) Written(_ coord.WriteResult, err error) { w <- err }
+func (writeWaiter) Found(coord.ReadResult, error)            {}
 
 // Fill writes a value to the keys prefix0, prefix1, ..., and returns the keys.
 func (c *Cluster) Fill(prefix string, count int, value string) []string {

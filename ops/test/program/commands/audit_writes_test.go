@@ -139,7 +139,11 @@ func keysByTransaction(lines []writeLine) string {
 }
 
 // The lines go to a log in text format here. An undo that reads this whole log shows that their versions are right.
-func TestAuditHasTheWritesOfAllProtocols(t *testing.T) {
+func TestAuditHasTheWritesOfAllProtocols(t *testing.T) { testAuditOfWrites(t, false) }
+
+func TestAuditHasTheWritesUnderAUniqueIndex(t *testing.T) { testAuditOfWrites(t, true) }
+
+func testAuditOfWrites(t *testing.T, unique bool) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.Shape{Coordinators: 1, Nodes: 1, Embedded: true, HTTP: true, RedisPort: true})
 	m := c.Coordinators[0]
@@ -147,6 +151,9 @@ func TestAuditHasTheWritesOfAllProtocols(t *testing.T) {
 	s.Run("tenant", "create", "shop", "-rf", "1")
 	for _, key := range []string{"old", "kept", "range/1", "range/2"} {
 		s.Run("put", "-tenant", "shop", key, "first")
+	}
+	if unique {
+		s.Run("index", "create", "-unique", "-tenants", "shop", "", "unused")
 	}
 	s.Run("tenant", "set", "shop", "-audit=true")
 	from := s.backUp()

@@ -35,7 +35,7 @@ var accessRules = map[string]string{
 	"admin": "CreateTenant UpdateReplicationFactor DeleteTenant SetTenantLimits RemoveStorageNode PlanNodeChange " +
 		"AcceptOlderDisks RecoverMetadata ApplyZones CancelMigration FinishUpgrade SwitchIdempotencyStore " +
 		"RepairReplicas CompactNodes ImportVersions UndoChanges Explain RevokeTokens ListRevocations " +
-		"CreateIndex DeleteIndex create-index delete-index " +
+		"CreateIndex DeleteIndex create-index delete-index EnforceUnique enforce-unique " +
 		"SetTenant delete-tenant set-tenant-limits POST:v1/tenants PUT:limits POST:settings " +
 		"create-tenant set-replication-factor remove-storage-node POST:key POST:changes POST:trace",
 	"anyone": "GET:session",

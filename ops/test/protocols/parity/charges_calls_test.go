@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -189,5 +190,32 @@ func TestEveryCallOnKeysHasARowOfCharges(t *testing.T) {
 		if !slices.ContainsFunc(rows, func(row chargedCall) bool { return row.method == m.Name }) {
 			t.Errorf("add a row for %s to chargedCalls", m.Name)
 		}
+	}
+}
+
+// callsUnderAUniqueIndex are the rows for which the field "e" of the data is unique. Each needs searches and guards,
+// or runs as a transaction.
+func callsUnderAUniqueIndex() []chargedCall {
+	fresh := func(i int) string { return fmt.Sprintf(`{"e":"%d-%d"}`, time.Now().UnixNano(), i) }
+	put := func(form string, key func(c *customer) string) chargedCall {
+		return chargedCall{"WriteKeyValue", form, func(c *customer) error {
+			r := &pb.WriteKeyValueRequest{TenantId: cluster.Tenant, Key: key(c), Value: []byte(fresh(0))}
+			return errOf(c.stub.WriteKeyValue(c.ctx, r))
+		}}
+	}
+	return []chargedCall{
+		put("a new key takes a value", func(*customer) string { return "d/new" }),
+		put("an old key takes a value", func(c *customer) string { return c.keys[0] }),
+		{"DeleteKeyValue", "with locks", func(c *customer) error {
+			r := &pb.DeleteKeyValueRequest{TenantId: cluster.Tenant, Key: c.keys[0]}
+			return errOf(c.stub.DeleteKeyValue(c.ctx, r))
+		}},
+		{"Transact", "takes 100 values", func(c *customer) error {
+			var steps []*pb.Step
+			for i := range coord.MaxTakenValues {
+				steps = append(steps, putStep(fmt.Sprint("d/new", i), fresh(i)))
+			}
+			return errOf(c.transact("", steps...))
+		}},
 	}
 }

@@ -147,22 +147,28 @@ func TestNoWorkIsFree(t *testing.T) {
 			}
 			cluster.InVirtualTime(t, func(t *testing.T) {
 				c := newCustomer(t, data)
-				for _, row := range chargedCalls() {
-					c.restore(data)
-					before := c.billSoFar()
-					err := row.send(c)
-					got := c.billSoFar().minus(before)
-
-					t.Logf("%s %s: %+v", row.method, row.form, got)
-					if err != nil {
-						t.Errorf("%s %s: %v", row.method, row.form, err)
-					}
-					if what := got.unpaid(data); what != "" {
-						t.Errorf("%s %s does not pay for %s: %+v", row.method, row.form, what, got)
-					}
-				}
+				c.checkBills(data, chargedCalls())
+				c.scale.declare("d/", "e")
+				c.checkBills(data, callsUnderAUniqueIndex())
 			})
 		})
+	}
+}
+
+func (c *customer) checkBills(data unfriendlyData, rows []chargedCall) {
+	for _, row := range rows {
+		c.restore(data)
+		before := c.billSoFar()
+		err := row.send(c)
+		got := c.billSoFar().minus(before)
+
+		c.t.Logf("%s %s: %+v", row.method, row.form, got)
+		if err != nil {
+			c.t.Errorf("%s %s: %v", row.method, row.form, err)
+		}
+		if what := got.unpaid(data); what != "" {
+			c.t.Errorf("%s %s does not pay for %s: %+v", row.method, row.form, what, got)
+		}
 	}
 }
 

@@ -199,7 +199,7 @@ func TestRecordsOnTheNodesCountLikeReceipts(t *testing.T) {
 		// The steps on a record must not need a second place in the tenant's limit.
 		r.limit(coord.LimitsChange{Concurrency: new(int64(1))})
 		r.want("an increment", increment("first"), "")
-		r.fill(1000, func(i int) error { return r.write("k", 1, fmt.Sprint(i)) })
+		r.fill(2000, func(i int) error { return r.write("k", 1, fmt.Sprint(i)) })
 		if got := r.usage().LeaseAndReceiptBytes; got < allowance*9/10 || got > allowance*11/10 {
 			t.Errorf("the records have %d bytes, want about %d", got, allowance)
 		}
@@ -289,7 +289,7 @@ func TestEndedRecordsDuringOutages(t *testing.T) {
 	set.RecordsCount = true
 	withQuotaAnd(t, set, func(r renter) {
 		r.Coordinators[0].Metadata.Set(cluster.Rejected)
-		r.fill(1000, func(i int) error { return r.write("k", 1, fmt.Sprint(i)) })
+		r.fill(2000, func(i int) error { return r.write("k", 1, fmt.Sprint(i)) })
 		time.Sleep(2 * cluster.IdempotencyTTL)
 		r.want("a write without the metadata store", r.write("k", 1, "later"), "")
 		r.Coordinators[0].Metadata.Set(cluster.Up)

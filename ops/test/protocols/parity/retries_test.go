@@ -52,7 +52,7 @@ func sameCalls() map[string]sameCall {
 		"create with a TTL": create(value+`"ttl_seconds":60,`, "?ttl=60000ms", "1"),
 		"create empty":      create("", "", ""),
 		"delete": {
-			rpc: remove, message: `"consistency":"all"`, method: http.MethodDelete, path: "/keys/KEY",
+			rpc: remove, message: `"consistency":"quorum"`, method: http.MethodDelete, path: "/keys/KEY",
 		},
 		"delete if version": {
 			rpc: remove, message: `"condition":{"version":"VERSION"}`,

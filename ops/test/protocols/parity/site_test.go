@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -231,6 +232,9 @@ func newSite(t *testing.T, c *cluster.Cluster, e *engine.Coordinator, set settin
 			t.Errorf("after the end, %d operations and %d bytes are held: %v", l.InFlight(), l.Bytes(), err)
 		}
 	})
+	if strings.HasPrefix(t.Name(), "TestUnderAUniqueIndex/") {
+		s.coverAllKeys()
+	}
 	return s
 }
 

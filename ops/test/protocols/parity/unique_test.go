@@ -272,18 +272,18 @@ func TestRequestsThatUniqueIndexesRefuse(t *testing.T) {
 		for i := range coord.MaxTakenValues + 1 {
 			many = append(many, putStep(fmt.Sprint("u/", i), fmt.Sprintf(`{"e":%d}`, i)))
 		}
-		enforce := func(req *pb.EnforceUniqueRequest) error { return errOf(u.stub.EnforceUnique(u.ctx, req)) }
-		for want, err := range map[string]error{
-			"101 values of unique indexes, want at most 100": errOf(u.transact("", many...)),
-			"consistency is all, want quorum":                errOf(u.write(&pb.WriteKeyValueRequest{Key: "u/a", Consistency: "all"})),
-			"want fields without []":                         enforce(&pb.EnforceUniqueRequest{Index: uniqueIndex("u/", "tags[]")}),
-			"page_token":                                     enforce(&pb.EnforceUniqueRequest{Index: uniqueIndex("u/", "e"), PageToken: "x"}),
-			"want EnforceUnique":                             errOf(u.stub.CreateIndex(u.ctx, &pb.CreateIndexRequest{Index: uniqueIndex("v/", "e")})),
-		} {
+		refused := func(err error, want string) {
 			if r := grpcResult(err); r.reason != "INVALID_REQUEST" || !strings.Contains(r.message, want) {
 				u.site.t.Errorf("%+v, want %s", r, want)
 			}
 		}
+		enforce := func(req *pb.EnforceUniqueRequest) error { return errOf(u.stub.EnforceUnique(u.ctx, req)) }
+		create := &pb.CreateIndexRequest{Index: uniqueIndex("v/", "e")}
+		refused(errOf(u.transact("", many...)), "101 values of unique indexes, want at most 100")
+		refused(errOf(u.write(&pb.WriteKeyValueRequest{Key: "u/a", Consistency: "all"})), "is all, want quorum")
+		refused(enforce(&pb.EnforceUniqueRequest{Index: uniqueIndex("u/", "tags[]")}), "want fields without []")
+		refused(enforce(&pb.EnforceUniqueRequest{Index: uniqueIndex("u/", "e"), PageToken: "x"}), "page_token")
+		refused(errOf(u.stub.CreateIndex(u.ctx, create)), "want EnforceUnique")
 		must.Value(u.transact("", many[1:]...))(u.site.t)
 	})
 }
@@ -342,7 +342,7 @@ func TestReturnedVersionMatchesNoOtherContent(t *testing.T) {
 	})
 }
 
-func TestGuardsAreInvisibleAndEnd(t *testing.T) {
+func TestClientsNeitherSeeNorWriteGuards(t *testing.T) {
 	withUsers(t, func(u users) {
 		u.put("u/a", `{"e":1}`, "")
 		listed := must.Value(u.stub.ListKeys(u.ctx, &pb.ListKeysRequest{TenantId: cluster.Tenant}))(u.site.t)
@@ -373,4 +373,35 @@ func TestFrozenTenantIsRefusedBeforeAnySearch(t *testing.T) {
 		u.freeze(true)
 		u.put("u/b", `{"e":1}`, "TENANT_FROZEN")
 	})
+}
+
+// coverAllKeys gives every key a unique index, on a field that the tests of other features do not use.
+func (s *site) coverAllKeys() {
+	req := coord.UniqueRequest{Index: coord.Index{Tenants: coord.AllTenants, Fields: []string{"unused"}}}
+	for first := true; first || req.After != nil; first = false {
+		req.After = must.Value(s.Engine().Unique.Enforce(s.Context(), req))(s.t).Next
+	}
+}
+
+// In these runs, newSite makes every write of a single key a transaction.
+func TestUnderAUniqueIndex(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]func(*testing.T){
+		"conditions":               TestSharedKeys,
+		"retries":                  TestRetryThroughAnotherProtocolIsRecognized,
+		"conflicting retries":      TestOtherConditionOrTTLIsNoRetry,
+		"stamps":                   TestStamps,
+		"increments":               TestIncrementOverHTTP,
+		"stored rejections":        TestAStoredRejectionIsMarked,
+		"a full quota":             TestAWriteThatNeedsNoSpacePasses,
+		"retries at a full quota":  TestRetriesAtAFullQuota,
+		"MSET at the quota":        TestMSetAtTheQuotaIsAllOrNothing,
+		"records in the quota":     TestRecordsOnTheNodesCountLikeReceipts,
+		"entries in the byte rate": TestEntriesOfABatchLeaveAShareOfTheByteRate,
+		"CPU slots":                TestOnlyCostlyWorkWaitsForACPUSlot,
+		"freezes":                  TestFrozenTenantStillReadsLeasesAndExpires,
+		"grants":                   TestGrantsOverRedis,
+	} {
+		t.Run(name, test)
+	}
 }

@@ -14,14 +14,19 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-// The guide to queries runs from top to bottom, and prints what the page shows.
-func TestGuideToQueries(t *testing.T) {
+// Each guide runs from top to bottom, and prints what the page shows.
+
+func TestGuideToQueries(t *testing.T)      { followPage(t, "queries.md") }
+func TestGuideToPatches(t *testing.T)      { followPage(t, "patches.md") }
+func TestGuideToUniqueValues(t *testing.T) { followPage(t, "unique.md") }
+
+func followPage(t *testing.T, name string) {
 	t.Parallel()
 	need(t, cmp.Or(os.Getenv("PAIRDB_TEST_PYTHON"), "python3"), "-c", "import aiohttp, httptools")
 	client := must.Value(filepath.Abs("../../../../rpc/clients/python"))(t)
 	dev := harness.StartDev(t)
 
-	page := strings.ReplaceAll(readText(t, "../../../docs/queries.md"), "127.0.0.1:50080", dev.HTTPAddress())
+	page := strings.ReplaceAll(readText(t, "../../../docs/"+name), "127.0.0.1:50080", dev.HTTPAddress())
 	install := guideStep{commands: coord.ShellLine("pip", "install", client)}
 	followGuide(t, t.TempDir(), dev.GRPC, append([]guideStep{install}, guideSteps(t, page)...))
 }

@@ -54,7 +54,8 @@ func Admin(gate *entry.Gate, parts *entry.Engine) *admin.Service {
 		e := parts.Transactions.(Engine)
 		return &admin.Engine{
 			Tenants: e, Members: e, Migrations: e, Cluster: e, Status: e, Backups: e, Reads: e, Indexes: indexes{e},
-			StartUpdate: e.StartUpdate, Explain: e.Explain, Repair: e.Repair, Revocations: revocations{e},
+			EnforceUnique: indexes{e}.enforce,
+			StartUpdate:   e.StartUpdate, Explain: e.Explain, Repair: e.Repair, Revocations: revocations{e},
 			Compact: func(ctx context.Context, _ []string, _ func(coord.CompactProgress)) error {
 				return e.Repair(ctx, coord.RepairRequest{}, func(coord.RepairProgress) {})
 			},
@@ -94,6 +95,10 @@ func (x indexes) Create(ctx context.Context, index coord.Index) error { return x
 func (x indexes) Delete(ctx context.Context, _ coord.Index) error {
 	x.Status(ctx)
 	return nil
+}
+
+func (x indexes) enforce(ctx context.Context, req coord.UniqueRequest) (coord.UniquePage, error) {
+	return coord.UniquePage{Stage: coord.UniqueDone, Passed: true}, x.Delete(ctx, req.Index)
 }
 
 func (x indexes) List(ctx context.Context) []coord.IndexState {
