@@ -185,7 +185,7 @@ func badRequests() []badRequest {
 	spoil := func(field string, texts map[string]string) {
 		for method, m := range goodRequests() {
 			for name, text := range texts {
-				if method == "RepairReplicas" && field == "tenant_id" && text == "" {
+				if (method == "RepairReplicas" || method == "EnforceUnique") && field == "tenant_id" && text == "" {
 					continue // it means all of them
 				}
 				if spoiled := proto.Clone(m); setText(spoiled, field, text) {
