@@ -112,6 +112,28 @@ func (c *Cluster) CreateIndex(prefix string, fields ...string) {
 	}
 }
 
+// CreateUniqueIndex is like CreateIndex for a unique index. It fails the test if two keys have the same value already.
+func (c *Cluster) CreateUniqueIndex(prefix string, fields ...string) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	stub := coordinatorpb.NewCoordinatorServiceClient(c.Client.Conn())
+	req := &coordinatorpb.EnforceUniqueRequest{
+		Index: &coordinatorpb.IndexDefinition{Tenants: "*", Prefix: prefix, Fields: fields, Unique: true},
+	}
+	for done := false; !done; {
+		part, err := stub.EnforceUnique(ctx, req)
+		c.check("CreateUniqueIndex", err)
+		if len(part.Duplicates) > 0 {
+			d := part.Duplicates[0]
+			c.t.Fatalf("pairdbtest: CreateUniqueIndex: the keys %q and %q of tenant %q have the same value",
+				d.Key, d.OtherKey, d.TenantId)
+		}
+		req.PageToken = part.NextPageToken
+		done = req.PageToken == ""
+	}
+}
+
 // StopNode makes a storage node unreachable: "storage-1", "storage-2" or "storage-3". With two
 // nodes stopped, requests at quorum fail.
 func (c *Cluster) StopNode(id string) {

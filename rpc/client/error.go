@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -56,8 +57,11 @@ var (
 	ErrTenantFrozen = errors.New("tenant frozen")
 	// ErrIndexNotFound means that no index fits a query. The error's text has the command that creates one.
 	ErrIndexNotFound = errors.New("index not found")
-	// ErrIndexBuilding means that the index of a query is not usable yet.
+	// ErrIndexBuilding means that the index of a query is not usable yet, or a unique index that a write needs.
 	ErrIndexBuilding = errors.New("index building")
+	// ErrNotUnique means that a write would give its key a value that another key has in a unique index. Error.Key and
+	// Error.Fields say which. The outcome is InDoubt if an earlier attempt got no response.
+	ErrNotUnique = errors.New("not unique")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")
 	// ErrClosed means that the Client was closed.
@@ -72,6 +76,7 @@ var kinds = map[string]error{
 	"TENANT_FROZEN":            ErrTenantFrozen,
 	"INDEX_NOT_FOUND":          ErrIndexNotFound,
 	"INDEX_BUILDING":           ErrIndexBuilding,
+	"NOT_UNIQUE":               ErrNotUnique,
 	"IDEMPOTENCY_KEY_CONFLICT": ErrIdempotencyKeyConflict,
 	"OUTCOME_UNKNOWN":          ErrOutcomeUnknown,
 	"CONDITION_NOT_MET":        ErrConditionNotMet,
@@ -125,7 +130,10 @@ type Error struct {
 	// ErrPatchConditionNotMet. Otherwise Step is nil.
 	Step *int
 	// Key is the key of that operation, if it comes from the function of Client.Transact.
+	// After ErrNotUnique, Key is the caller's own key that was refused.
 	Key string
+	// Fields has the fields of the unique index after ErrNotUnique.
+	Fields []string
 	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
 	// Current then describes the key at the time of that request.
 	Duplicate bool
@@ -201,6 +209,11 @@ func (e *Error) GRPCStatus() *status.Status {
 	if e.Step != nil {
 		info.Metadata["step"] = strconv.Itoa(*e.Step)
 	}
+	if len(e.Fields) > 0 {
+		fields, _ := json.Marshal(e.Fields) // Strings always have an encoding.
+		info.Metadata["fields"] = string(fields)
+		info.Metadata["key"] = e.Key
+	}
 	if e.Duplicate {
 		info.Metadata["is_duplicate"] = "true"
 	}
@@ -247,7 +260,11 @@ func operationError(s *coordinatorpb.OperationStatus) *Error {
 		RequestID:  strings.Clone(s.RequestId),
 		Current:    currentOf(s.Current),
 		Duplicate:  s.IsDuplicate,
+		Key:        strings.Clone(s.Key),
 		lateStamp:  s.LateStamp,
+	}
+	for _, field := range s.Fields {
+		e.Fields = append(e.Fields, strings.Clone(field))
 	}
 	if s.Step != nil {
 		e.Step = new(int(*s.Step))
@@ -270,6 +287,8 @@ func callError(err error, mutation bool) *Error {
 				e.Duplicate = d.Metadata["is_duplicate"] == "true"
 				e.lateStamp = d.Metadata["late_stamp"] == "true"
 				e.follow = d.Metadata["follow"]
+				e.Key = d.Metadata["key"]
+				_ = json.Unmarshal([]byte(d.Metadata["fields"]), &e.Fields) // Most errors have no fields.
 				if step, err := strconv.Atoi(d.Metadata["step"]); err == nil {
 					e.Step = &step
 				}

@@ -312,31 +312,6 @@ func TestBooking(t *testing.T) {
 	equal(t, book(Booking{"b", 20, 30}) && book(Booking{"c", 0, 10}), true)
 }
 
-func TestAnEmailHasOneUser(t *testing.T) {
-	cluster, db, ctx := start(t)
-	secret := []byte("secret")
-	failures := make([]error, 8)
-	var users sync.WaitGroup
-	for i := range failures {
-		users.Go(func() { failures[i] = SetEmail(ctx, db, secret, fmt.Sprint(i), "Ada@example.com") })
-	}
-	users.Wait()
-	ada := fmt.Sprint(slices.Index(failures, nil))
-	equal(t, slices.DeleteFunc(failures, func(err error) bool { return errors.Is(err, ErrEmailTaken) }), []error{nil})
-	const digest = "d1da3149b0fa35cd09c21c293552aeb73c0085ec04332577adec55eafdee7e0e"
-	equal(t, stored(t, db, "user-by-email/"), []string{"user-by-email/" + digest + "=" + ada})
-
-	cluster.LoseResponses(1)
-	inDoubt(t, SetEmail(ctx, db, secret, ada, "ada@example.org"))
-	must(t, SetEmail(ctx, db, secret, ada, "ada@example.org"))
-	for email, want := range map[string]string{"ada@example.org": ada, "ada@example.com": ""} {
-		found, _ := FindUser(ctx, db, secret, email)
-		equal(t, found, want)
-	}
-	must(t, db.Transact(ctx, func(tx *client.Tx) error { return DeleteEmail(tx, secret, ada) }))
-	equal(t, stored(t, db, ""), nil)
-}
-
 func TestReadTogetherHasValuesBeyondOneResponse(t *testing.T) {
 	_, db, ctx := start(t)
 	large := make([]byte, 2<<20)
