@@ -470,7 +470,11 @@ func (g *backupCommands) formatCheck(c restore.CheckResult) string {
 		what += "\nit names only the tenants that have changed since"
 	}
 	for _, x := range c.Definitions {
-		what += fmt.Sprintf("\nit defines the index %s for the tenants %q", &x, x.Tenants)
+		kind := "index"
+		if x.Unique {
+			kind = "unique index"
+		}
+		what += fmt.Sprintf("\nit defines the %s %s for the tenants %q", kind, &x, x.Tenants)
 	}
 	state := "complete"
 	if c.DataLoss {

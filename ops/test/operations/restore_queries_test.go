@@ -81,7 +81,7 @@ func TestBackup_WholeRestoreDeclaresIndexesBeforeItImports(t *testing.T) {
 
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		time.Sleep(time.Minute) // Virtual time has begun again, so the backup lies in the future.
-		const declared = "[{shop order/ [status]} {* order/ [cents]}]"
+		const declared = "[{shop order/ [status] false 0 false} {* order/ [cents] false 0 false}]"
 		observed := s.intercepted(func(request any) error {
 			if _, imports := request.(*pb.ImportVersionsRequest); imports {
 				s.expect("indexes at an import", s.Topology().Indexes, declared)
@@ -116,13 +116,13 @@ func TestBackup_RestoreOfATenantOnlyNamesMissingIndexes(t *testing.T) {
 			opts       restore.Options
 			path, want string
 		}{
-			{restore.Options{Tenant: "shop"}, store, "[{sh* order/ [cents]}]"},
-			{restore.Options{Tenant: "shop", Into: "copy"}, single, "[{copy order/ [cents]}]"},
-			{restore.Options{}, single, "[{sh* order/ [cents]}]"},
+			{restore.Options{Tenant: "shop"}, store, "[{sh* order/ [cents] false 0 false}]"},
+			{restore.Options{Tenant: "shop", Into: "copy"}, single, "[{copy order/ [cents] false 0 false}]"},
+			{restore.Options{}, single, "[{sh* order/ [cents] false 0 false}]"},
 		} {
 			s.expect(c.opts.CommandLine([]string{c.path}), s.mustRestore(c.opts, c.path).MissingIndexes, c.want)
 		}
-		s.expect("indexes", s.Topology().Indexes, "[{* order/ [status]}]")
+		s.expect("indexes", s.Topology().Indexes, "[{* order/ [status] false 0 false}]")
 		s.expectOrders("after the restore", openOrder, "order/1", "order/2")
 	})
 }

@@ -22,11 +22,12 @@ import (
 const (
 	// A manifest has the lowest format whose releases can restore the backup, so that earlier releases neither continue
 	// nor remove the backup.
-	firstManifestFormat   = 1
-	momentManifestFormat  = 2 // since release 0.2.0
-	sparseManifestFormat  = 3 // since release 0.4.0, for partitions and sparse backups
-	indexedManifestFormat = 4 // since release 0.5.0, for backups with an index
-	manifestFormat        = 5 // since release 0.6.0, for backups that define secondary indexes
+	firstManifestFormat       = 1
+	momentManifestFormat      = 2 // since release 0.2.0
+	sparseManifestFormat      = 3 // since release 0.4.0, for partitions and sparse backups
+	indexedManifestFormat     = 4 // since release 0.5.0, for backups with an index
+	definitionsManifestFormat = 5 // since release 0.6.0, for backups that define secondary indexes
+	manifestFormat            = 6 // since release 0.7.0, for backups that define unique indexes
 
 	maxNumber   = 1 << 53  // maxNumber limits Place.Number, so that the next number cannot overflow.
 	maxManifest = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
@@ -57,6 +58,7 @@ type Manifest struct {
 	// HasDefinitions is set if the data defines secondary indexes. The manifest omits them, since a prefix is a part of
 	// keys.
 	HasDefinitions bool `json:"has_definitions,omitempty"`
+	HasUnique      bool `json:"has_unique,omitempty"` // HasUnique is set if one of those indexes is unique.
 	// BegunFor lists the storage nodes for whose return the chain's full backup was made. They cause no further one.
 	BegunFor []string `json:"begun_for,omitempty"`
 
@@ -183,6 +185,9 @@ func encodeManifest(m *Manifest) (*storedManifest, error) {
 		version = indexedManifestFormat
 	}
 	if m.HasDefinitions {
+		version = definitionsManifestFormat
+	}
+	if m.HasUnique {
 		version = manifestFormat
 	}
 	return &storedManifest{Format: version, Checksum: fmt.Sprintf("%x", sha256.Sum256(body)), Backup: body}, nil

@@ -26,6 +26,7 @@ const (
 	formatPartitioned = 4
 	formatIndexed     = 5 // A file of formatIndexed is like one of formatPartitioned, and ends with an index.
 	formatDefinitions = 6 // A file of formatDefinitions is like one of formatIndexed, and has Contents.Definitions.
+	formatUnique      = 7 // A file of formatUnique is like one of formatDefinitions, and defines a unique index.
 
 	flagUndecided = 1 // The bit flagUndecided of a version's flags stores Version.Undecided.
 
@@ -139,8 +140,16 @@ type Contents struct {
 	Definitions []coord.Index `json:"indexes,omitempty"`
 }
 
+// HasUnique reports whether one of the definitions is unique. Release 0.6.0 cannot read such a file.
+func (c *Contents) HasUnique() bool {
+	return slices.ContainsFunc(c.Definitions, func(x coord.Index) bool { return x.Unique })
+}
+
 // headerFormat returns the format in the file's header.
 func (c *Contents) headerFormat() uint32 {
+	if c.HasUnique() {
+		return formatUnique
+	}
 	if len(c.Definitions) > 0 {
 		return formatDefinitions
 	}
@@ -340,8 +349,12 @@ func DefinitionOf(x interface {
 	GetTenants() string
 	GetPrefix() string
 	GetFields() []string
+	GetUnique() bool
 }) coord.Index {
-	return coord.Index{Tenants: coord.TenantPattern(x.GetTenants()), Prefix: x.GetPrefix(), Fields: x.GetFields()}
+	return coord.Index{
+		Tenants: coord.TenantPattern(x.GetTenants()), Prefix: x.GetPrefix(), Fields: x.GetFields(),
+		Unique: x.GetUnique(),
+	}
 }
 
 // LimitsOf returns a tenant's own limits as a backup stores them.

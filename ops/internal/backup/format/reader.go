@@ -63,10 +63,10 @@ func NewReader(r io.Reader) (*Reader, error) {
 	switch {
 	case b.header < formatQuorum:
 		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.header)
-	case b.header > formatDefinitions:
+	case b.header > formatUnique:
 		return nil, fmt.Errorf(
 			"%w: %d, but this release supports formats up to %d; use the newer release that wrote the file",
-			ErrUnknownFormat, b.header, formatDefinitions)
+			ErrUnknownFormat, b.header, formatUnique)
 	}
 	b.sum.Write(header)
 	b.offset = int64(headerBytes)

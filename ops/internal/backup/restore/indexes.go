@@ -34,6 +34,7 @@ func (r *job) indexes(ctx context.Context) (saved, live []coord.Index, err error
 }
 
 // declareIndexes creates the backup's indexes that the cluster lacks. It keeps their order, by which queries choose.
+// They are not unique yet; see declareUnique.
 func (r *job) declareIndexes(ctx context.Context) error {
 	saved, live, err := r.indexes(ctx)
 	if err != nil {
@@ -64,7 +65,8 @@ func (r *job) nameMissingIndexes(ctx context.Context, targets []*target) error {
 	for _, t := range targets {
 		for _, x := range saved {
 			serves := func(other coord.Index) bool {
-				return other.Tenants.Match(t.id) && other.Prefix == x.Prefix && slices.Equal(other.Fields, x.Fields)
+				alike := other.Prefix == x.Prefix && slices.Equal(other.Fields, x.Fields)
+				return alike && other.Tenants.Match(t.id) && (other.Unique || !x.Unique)
 			}
 			if !x.Tenants.Match(t.from) || slices.ContainsFunc(known, serves) {
 				continue

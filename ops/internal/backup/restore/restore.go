@@ -134,6 +134,10 @@ type Result struct {
 	// leaves to the user. The reporter has received a line for each.
 	CreatedIndexes []coord.Index `json:"created_indexes,omitempty"`
 	MissingIndexes []coord.Index `json:"missing_indexes,omitempty"`
+	// UniqueIndexes has those that a whole restore has declared unique, with their duplicates. TenantsToCheck lists the
+	// tenants that may have duplicates in a unique index. The reporter has received a line for each.
+	UniqueIndexes  []*remote.UniqueCheck `json:"unique_indexes,omitempty"`
+	TenantsToCheck []string              `json:"tenants_to_check,omitempty"`
 
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
@@ -215,11 +219,19 @@ func Run(
 	if err != nil {
 		return nil, r.interrupted(err)
 	}
-	if !r.isWhole() {
+	if r.isWhole() {
+		if err := r.declareUnique(ctx); err != nil {
+			return nil, fmt.Errorf("the keys are restored, but the unique indexes are not: %w", err)
+		}
+	} else {
 		// The keys are restored, so a lack of advice is no failure.
 		if err := r.nameMissingIndexes(ctx, targets); err != nil {
 			reporter.Printf("warning: indexes of the backup may be missing here: %s", conn.Describe(err))
 		}
+	}
+	if err := r.adviseChecks(ctx, targets); err != nil {
+		reporter.Printf("warning: unique indexes may have duplicates; see coordinator index check: %s",
+			conn.Describe(err))
 	}
 	if r.Store != nil && len(r.result.Missing) == 0 {
 		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.Path))

@@ -126,6 +126,7 @@ func (s *storeJob) upload(ctx context.Context) (*archive.Manifest, error) {
 	m.Time = s.clock.Now().Truncate(time.Millisecond)
 	m.Partitioned = c.Partitioned
 	m.HasDefinitions = len(c.Definitions) > 0
+	m.HasUnique = c.HasUnique()
 	m.Missing = s.unread
 	m.OneMoment = c.Moment != 0
 	if m.OneMoment {
