@@ -104,6 +104,8 @@ func TestUndoBySubjectDecidesEachKey(t *testing.T) {
 	}
 	app := func(h backuptest.Held) request { return by("app", h) }
 	deploy := func(h backuptest.Held) request { return by("deploy", h) }
+	replaced := func(r request) request { return r.with(`"version":""`) }
+	retried := func(r request) request { return r.with(`"version":"","duplicate":true`) }
 
 	for name, c := range map[string]subjectCase{
 		"overwritten twice": {held{old, bad, worse}, log{deploy(bad), deploy(worse)}, "restore old"},
@@ -146,6 +148,13 @@ func TestUndoBySubjectDecidesEachKey(t *testing.T) {
 		"bad in doubt, retried": {held{old, bad}, log{inDoubt("deploy", 39), deploy(bad)}, "restore old"},
 		"bad in doubt, first":   {held{old, good, bad}, log{inDoubt("deploy", 5), app(good), deploy(bad)}, "cannot"},
 		"bad without effect":    {held{old, old}, log{inDoubt("deploy", 40)}, "unselected"},
+
+		// Under a unique index, a retry has no version, and neither has a write that its own batch has replaced.
+		"good replaced":       {held{old, bad}, log{replaced(app(later)), deploy(bad)}, "cannot tell"},
+		"bad replaced":        {held{old, later}, log{replaced(deploy(bad)), app(later)}, "cannot tell"},
+		"bad replaced by bad": {held{old, worse}, log{replaced(deploy(bad)), deploy(worse)}, "restore old"},
+		"good retried":        {held{old, good, bad}, log{app(good), deploy(bad), retried(app(later))}, "restore good"},
+		"bad retried":         {held{old, good}, log{app(good), retried(deploy(bad)), deploy(old)}, "unselected"},
 
 		"first undecided":       {held{old.AsUndecided(), bad}, log{deploy(bad)}, failedRequest},
 		"undecided, but logged": {held{old, good.AsUndecided(), bad}, log{app(good), deploy(bad)}, "restore good"},

@@ -114,6 +114,8 @@ const (
 	otherBetween  = "-keys does not name its version in a backup in between; repair the key by hand"
 	inFlight      = "being written during the second backup; try a later -to"
 	unexplained   = "a backup holds a version that no line explains; add the missing log, or repair the key by hand"
+	valueTaken    = "another key has its earlier value in a unique index; change that key, and undo again. " +
+		"If keys have swapped their values, first use: coordinator index delete -unique"
 
 	// These formats take writes and authors.
 	changedSinceBy     = changedSince + ", by %s; if that was bad too, make a backup and give a later -to"
@@ -359,21 +361,9 @@ func (u *job) sendAll(
 	}))()
 
 	conflicts := newConflictSet()
-	err := u.differences.each(t.start, t.end, func(batch []difference) error {
-		req := &pb.UndoChangesRequest{Plan: !t.Applied}
-		for _, d := range batch {
-			req.Changes = append(req.Changes, d.Change)
-		}
-		response, err := u.send(ctx, t, req)
-		if err != nil {
-			return err
-		}
-
-		for i, outcome := range response.Outcomes {
+	err := u.decideAll(ctx, t, func(batch []difference) error {
+		for i := range batch {
 			d := &batch[i]
-			if err := d.decide(outcome); err != nil {
-				return err
-			}
 			t.record(d)
 			if d.Action == ActionConflict {
 				conflicts.add(d)

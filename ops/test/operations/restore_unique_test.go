@@ -1,0 +1,162 @@
+package operations_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/backup/restore"
+	"github.com/pairdb/coordinator/ops/internal/backup/undo"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+func usersByEmail() coord.Index {
+	return coord.Index{Tenants: "*", Prefix: "user/", Fields: []string{"email"}}
+}
+
+func (s *chainSite) makeEmailsUnique() {
+	_, err := s.conn.MakeUnique(s.Context(), usersByEmail(), progress.Silent{})
+	s.Must(err)
+}
+
+func (s *chainSite) setEmail(user int, email string) {
+	s.write("shop", fmt.Sprint("user/", user), fmt.Sprintf(`{"email":%q}`, email))
+}
+
+func (s *chainSite) deleteUser(user int) {
+	req := &pb.DeleteKeyValueRequest{TenantId: "shop", Key: fmt.Sprint("user/", user)}
+	_, err := s.conn.DeleteKeyValue(s.Context(), req)
+	s.Must(err)
+}
+
+func (s *chainSite) expectHolders(email string, keys ...string) {
+	where := fmt.Sprintf(`{"email":%q}`, email)
+	s.ExpectMatching(email, coord.QueryRequest{Tenant: "shop", Prefix: "user/", Where: where}, keys...)
+}
+
+// runWithUsers runs a test in a tenant whose users 1, 2 and so on have unique addresses.
+func runWithUsers(t *testing.T, emails string, test func(*chainSite)) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		s.makeEmailsUnique()
+		for i, email := range strings.Fields(emails) {
+			s.setEmail(i+1, email)
+		}
+		test(s)
+	})
+}
+
+func TestBackup_UniqueIndexNeedsANewFormat(t *testing.T) {
+	runWithUsers(t, "a", func(s *chainSite) { s.expect("formats", s.formats(s.backUp(false)), "7 6") })
+}
+
+func TestBackup_OmitsGuards(t *testing.T) {
+	runWithUsers(t, "a b", func(s *chainSite) {
+		full := s.backUp(false)
+		s.setEmail(3, "c")
+		next := s.backUp(true)
+		for _, object := range []string{full.DataObject(), next.DataObject()} {
+			data, err := os.ReadFile(s.store.Path(object))
+			s.Must(err)
+			s.expect("has users", bytes.Contains(data, []byte(`{"email":`)), "true")
+			s.expect("has guards", bytes.Contains(data, []byte(coord.RequestPrefix)), "false")
+		}
+		s.expect("versions of the full backup", full.Versions, "2")
+	})
+}
+
+func TestBackup_WholeRestoreChecksAUniqueIndexAfterTheKeys(t *testing.T) {
+	var store string
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		store = s.store.Path("")
+		s.signUp("shop")
+		s.setEmail(1, "a")
+		s.setEmail(2, "a")
+		s.makeEmailsUnique()
+		s.backUp(false)
+	})
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		time.Sleep(time.Minute) // Virtual time has begun again, so the backup lies in the future.
+		result := s.mustRestore(restore.Options{}, store)
+		s.expect("duplicates", result.UniqueIndexes[0].First, "[{shop user/1 user/2}]")
+		s.expectHolders("a", "user/1", "user/2")
+		x := s.Topology().Indexes[0]
+		s.expect("unique and checked", []bool{x.Unique, x.Checked}, "[true false]")
+	})
+}
+
+func TestBackup_RestoreIntoAUniqueIndexAdvisesACheck(t *testing.T) {
+	runWithUsers(t, "a", func(s *chainSite) {
+		s.backUp(false)
+		store := s.store.Path("")
+		s.expect("after a whole restore", s.mustRestore(restore.Options{}, store).TenantsToCheck, "[shop t]")
+		s.expect("after one tenant", s.mustRestore(restore.Options{Tenant: "shop"}, store).TenantsToCheck, "[shop]")
+	})
+}
+
+func TestBackup_PlainIndexDoesNotReplaceAUniqueOne(t *testing.T) {
+	runWithUsers(t, "a", func(s *chainSite) {
+		s.backUp(false)
+		flag := usersByEmail()
+		flag.Unique = true
+		s.Must(s.Engine().Indexes.Delete(s.Context(), flag))
+		missing := s.mustRestore(restore.Options{Tenant: "shop"}, s.store.Path("")).MissingIndexes
+		s.expect("command", missing[0].Command("create"), "coordinator index create -unique -tenants '*' user/ email")
+	})
+}
+
+// undoAfter undoes a mistake, after which further writes may follow.
+func (s *chainSite) undoAfter(mistake, later func()) *undo.Result {
+	opts := undo.Options{Tenant: "shop", From: s.backUp(false).Time}
+	mistake()
+	opts.To = s.backUp(true).Time
+	later()
+	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
+	s.Must(err)
+	return report.Tenants[0]
+}
+
+func TestUndo_BringsBackAUserUnlessTheAddressIsTaken(t *testing.T) {
+	runWithUsers(t, "a b", func(s *chainSite) {
+		result := s.undoAfter(func() {
+			s.deleteUser(1)
+			s.deleteUser(2)
+		}, func() { s.setEmail(3, "b") })
+		s.expect("counts", result.Counts, "map[conflict:1 restore:1]")
+		s.expect("conflict", result.Conflicts[0].Key, "user/2")
+		s.expectHolders("a", "user/1")
+		s.expectHolders("b", "user/3")
+	})
+}
+
+func TestUndo_RepeatsKeysWhoseValuesItFrees(t *testing.T) {
+	const emails = "a b c d e f g h"
+	runWithUsers(t, emails, func(s *chainSite) {
+		result := s.undoAfter(func() { // Each user takes the address of the previous one.
+			for i, email := range strings.Fields("z " + emails)[:8] {
+				s.setEmail(i+1, email)
+			}
+		}, func() {})
+		s.expect("counts", result.Counts, "map[restore:8]")
+		s.expectHolders("a", "user/1")
+	})
+}
+
+func TestUndo_SwappedValuesStayConflicts(t *testing.T) {
+	runWithUsers(t, "a b", func(s *chainSite) {
+		result := s.undoAfter(func() {
+			s.setEmail(1, "z")
+			s.setEmail(2, "a")
+			s.setEmail(1, "b")
+		}, func() {})
+		s.expect("counts", result.Counts, "map[conflict:2]")
+		s.expect("names the swap", strings.Contains(result.Conflicts[0].Reason, "swapped"), "true")
+		s.expectHolders("a", "user/2")
+	})
+}
