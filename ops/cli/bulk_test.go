@@ -119,6 +119,17 @@ error: not everything was imported: 0 damaged, 1 not written
 	}
 }
 
+func TestImportNamesEveryDuplicateAndGoesOn(t *testing.T) {
+	srv := withTenants(newStore().server())
+	srv.write = func(context.Context, *pb.WriteKeyValueRequest) (*pb.WriteKeyValueResponse, error) {
+		return nil, failure(codes.AlreadyExists, "NOT_UNIQUE", "not_applied", "taken")
+	}
+	o := run(t, srv.start(t), "", "import", "redis", "-max-errors", "1", rdbFile(t, "a", "b", "c"))
+	if o.code != 1 || strings.Count(o.stderr, "NOT_UNIQUE") != 3 || !strings.Contains(o.stderr, "3 not written") {
+		t.Errorf("%+v", o)
+	}
+}
+
 func TestImportOfAPart(t *testing.T) {
 	s := newStore()
 	addr := withTenants(s.server()).start(t)

@@ -2,8 +2,10 @@ package bulk
 
 import (
 	"context"
+	"errors"
 	"hash/maphash"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -32,6 +34,7 @@ type feeder struct {
 	seed    maphash.Seed
 	queues  []chan Entry
 	workers sync.WaitGroup
+	faults  atomic.Int64 // faults counts the failures to which the limits on errors apply.
 }
 
 // start starts workers that call handle for each entry. Each key belongs to one queue, so with a queue for each worker,
@@ -83,6 +86,16 @@ func (f *feeder) send(e *Entry, request client.WriteRequest) error {
 		f.stop(err)
 	}
 	return err
+}
+
+// countFailure counts a failed entry, and returns its number for the limits on errors. That is 0 for a duplicate in a
+// unique index, which says nothing about the other entries, and of which the user needs every key.
+func (f *feeder) countFailure(err error) int64 {
+	f.Failed.Add(1)
+	if errors.Is(err, client.ErrNotUnique) {
+		return 0
+	}
+	return f.faults.Add(1)
 }
 
 // finish waits until the queued entries are handled.

@@ -157,7 +157,7 @@ func (i *importJob) write(e *Entry) {
 		i.Skipped(kindName(e.Type)+" beyond redis.max_members", e.Key, 1)
 	case i.ctx.Err() != nil: // A write that fails because the import was stopped is not reported as a failed key.
 	default:
-		n := i.Failed.Add(1)
+		n := i.countFailure(err)
 		i.reporter.Printf("key %q: %s", e.Key, i.conn.Describe(err))
 		if i.opts.MaxErrors > 0 && n >= i.opts.MaxErrors {
 			i.stop(fmt.Errorf("stopped after %d failed writes", n))

@@ -14,7 +14,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/remote"
 )
 
-// MaxReportedErrors limits the failed records that a load reports one by one.
+// MaxReportedErrors limits the failed records that a load reports one by one. It reports every duplicate.
 const MaxReportedErrors = 20
 
 // LoadOptions configure Load.
@@ -93,15 +93,15 @@ func (l *loader) write(e *Entry) {
 	request.Tenant = l.opts.Tenant
 	request.IdempotencyKey = l.opts.IdempotencyKey
 	if err := l.send(e, request); err != nil && l.ctx.Err() == nil {
-		l.fail(e.line, errors.New(l.writer.conn.Describe(err).String()))
+		l.fail(e.line, err)
 	}
 }
 
-// fail counts a record that was not loaded, and prints the first MaxReportedErrors errors.
+// fail counts a record that was not loaded, and prints the error, as far as MaxReportedErrors permits.
 func (l *loader) fail(line int, err error) {
-	n := l.Failed.Add(1)
+	n := l.countFailure(err)
 	if n <= MaxReportedErrors {
-		l.reporter.Printf("line %d: %v", line, err)
+		l.reporter.Printf("line %d: %s", line, l.writer.conn.Describe(err))
 	}
 	if l.opts.MaxErrors > 0 && n >= l.opts.MaxErrors {
 		l.stop(fmt.Errorf("stopped after %d failed records", n))
