@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -22,11 +23,12 @@ type indexCommands struct {
 	conn    *connection
 	out     *terminal
 	tenants string
+	unique  bool
 }
 
 func (g *indexCommands) command() *cli.Command {
 	return &cli.Command{
-		Name: "index", Usage: "Create, list and delete the indexes for queries",
+		Name: "index", Usage: "Create, list, check and delete the indexes for queries",
 		Commands: []*cli.Command{
 			{
 				Name: "create", ArgsUsage: "PREFIX FIELD...", Usage: "Create an index, and wait until it is usable",
@@ -34,8 +36,16 @@ func (g *indexCommands) command() *cli.Command {
 
   coordinator index create -tenants '*' order/ status placed
 
-You can interrupt the command, and run it again. The build goes on meanwhile.`,
-				Flags: g.definitionFlags(), Action: g.conn.connected(g.create),
+You can interrupt the command, and run it again. The build goes on meanwhile.
+
+With -unique, the command also looks for older duplicates. If it finds any, it lists
+their keys and fails, but the index stays unique, so that no new ones arise.`,
+				Flags:  g.definitionFlags("refuse writes that would give two keys the same value"),
+				Action: g.conn.connected(g.create),
+			},
+			{
+				Name: "check", Usage: "Look for duplicates in a tenant's unique indexes, as after a restore",
+				Flags: g.conn.flags("tenant"), Action: g.conn.connected(g.check),
 			},
 			{
 				Name: "list", Aliases: []string{"ls"}, Usage: "Show the indexes, with each node's progress and bytes",
@@ -43,22 +53,24 @@ You can interrupt the command, and run it again. The build goes on meanwhile.`,
 			},
 			{
 				Name: "delete", ArgsUsage: "PREFIX FIELD...", Usage: "Delete an index; the keys stay",
-				Flags: g.definitionFlags(), Action: g.delete,
+				Flags:  g.definitionFlags("keep the index, and only stop refusing duplicates"),
+				Action: g.delete,
 			},
 		},
 	}
 }
 
-func (g *indexCommands) definitionFlags() []cli.Flag {
+func (g *indexCommands) definitionFlags(usageOfUnique string) []cli.Flag {
 	return g.conn.flags("",
-		stringFlag(&g.tenants, "tenants", "`PATTERN` of present and future tenants: an id, 'shop-*' or '*'"))
+		stringFlag(&g.tenants, "tenants", "`PATTERN` of present and future tenants: an id, 'shop-*' or '*'"),
+		boolFlag(&g.unique, "unique", usageOfUnique))
 }
 
 func (g *indexCommands) definition(cmd *cli.Command) (*pb.IndexDefinition, error) {
 	if g.tenants == "" {
 		return nil, wrongUsage("-tenants is missing, want a tenant's id, a pattern such as 'shop-*', or '*'")
 	}
-	return &pb.IndexDefinition{Tenants: g.tenants, Prefix: args(cmd)[0], Fields: args(cmd)[1:]}, nil
+	return &pb.IndexDefinition{Tenants: g.tenants, Prefix: args(cmd)[0], Fields: args(cmd)[1:], Unique: g.unique}, nil
 }
 
 // nameOfIndex returns the arguments that define an index.
@@ -77,6 +89,9 @@ func (g *indexCommands) create(ctx context.Context, cmd *cli.Command, conn *remo
 	}
 	if strings.Contains(strings.Join(definition.Fields, ""), ",") {
 		return wrongUsage("a field has a comma, want spaces between the fields, as in: order/ status placed")
+	}
+	if g.unique {
+		return g.createUnique(ctx, conn, format.DefinitionOf(definition))
 	}
 
 	a, err := remote.Call(ctx, conn, conn.CreateIndex, &pb.CreateIndexRequest{Index: definition})
@@ -140,7 +155,7 @@ func (g *indexCommands) list(ctx context.Context, _ *cli.Command) error {
 		return err
 	}
 
-	rows := [][]string{{"TENANTS", "INDEX", "USABLE", "NODE", "KEYS", "CROWDED", "BYTES", "BUILT"}}
+	rows := [][]string{{"TENANTS", "INDEX", "USABLE", "UNIQUE", "NODE", "KEYS", "CROWDED", "BYTES", "BUILT"}}
 	for _, x := range a.Indexes {
 		name := human.ShellLine(append([]string{x.Prefix}, x.Fields...)...)
 		usable := "no"
@@ -150,7 +165,7 @@ func (g *indexCommands) list(ctx context.Context, _ *cli.Command) error {
 		for _, n := range x.Nodes {
 			built := cmp.Or(n.Problem, fmt.Sprintf("%.0f %%", 100*n.Done))
 			rows = append(rows, []string{
-				x.Tenants, name, usable,
+				x.Tenants, name, usable, uniqueness(x),
 				n.NodeId, fmt.Sprint(n.Keys), fmt.Sprint(n.CrowdedKeys), human.Size(n.Bytes), built,
 			})
 		}
@@ -162,6 +177,9 @@ func (g *indexCommands) delete(ctx context.Context, cmd *cli.Command) error {
 	definition, err := g.definition(cmd)
 	if err != nil {
 		return err
+	}
+	if g.unique {
+		return g.deleteUnique(ctx, definition)
 	}
 	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.DeleteIndex, &pb.DeleteIndexRequest{Index: definition})
 	if err != nil {

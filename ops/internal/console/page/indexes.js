@@ -27,15 +27,21 @@ async function refresh() {
   }
 }
 
-function rowsOf({ tenants, prefix, fields, usable, bytes: size, nodes }) {
+function rowsOf({ tenants, prefix, fields, usable, unique, checked, bytes: size, nodes }) {
   const name = element('b', {}, `${visible(prefix) || '""'} ${fields.map(visible).join(', ')}`);
-  const state = usable ? ['usable', 'good'] : ['not yet usable', 'warn'];
+  const state = stateOf(usable, unique, checked);
   return [
     row(table, [name, tenants, state, '', '', bytes(size)], { class: 'index' }),
     ...nodes.map((n) => row(table, [
       n.node_id, '', buildOf(n), count(n.keys), [count(n.crowded_keys), n.crowded_keys ? 'warn' : ''], bytes(n.bytes),
     ], { class: 'build' })),
   ];
+}
+
+function stateOf(usable, unique, checked) {
+  const words = [usable ? 'usable' : 'not yet usable'];
+  if (unique) words.push(checked ? 'unique' : 'unique, but its check has not passed');
+  return [words.join(', '), usable && (checked || !unique) ? 'good' : 'warn'];
 }
 
 function buildOf({ problem, complete, done }) {

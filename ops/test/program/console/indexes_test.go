@@ -20,6 +20,12 @@ func TestViewOfIndexes(t *testing.T) {
 		says(t, d.ctx, "#indexes .index [data-title=size]", " kB")
 	})
 
+	t.Run("an administrator sees that an index is unique", func(t *testing.T) {
+		d.createIndex(t, "-unique", "user/", "email")
+		d.visit(t, "indexes")
+		d.shows(t, "#indexes .index [data-title=state]", "usable", "usable, unique")
+	})
+
 	t.Run("an administrator sees a build and its problems", func(t *testing.T) {
 		d.intercept(t, func(w http.ResponseWriter, r *http.Request) bool {
 			listsIndexes := strings.HasSuffix(r.URL.Path, "/indexes")

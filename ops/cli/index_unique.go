@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v3"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/backup/format"
+	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+func (g *indexCommands) createUnique(ctx context.Context, conn *remote.Conn, x coord.Index) error {
+	check, err := conn.MakeUnique(ctx, x, g.out)
+	if err != nil {
+		return err
+	}
+	if check.Duplicates == 0 {
+		return g.out.object(check, fmt.Sprintf("the index %s is unique for the tenants %q\n", &x, x.Tenants))
+	}
+
+	if err := g.out.object(check, strings.Join(check.Lines(), "\n")+"\n"); err != nil {
+		return err
+	}
+	return fmt.Errorf("found %s. The index stays unique, so no new ones arise. Change or delete one key of each pair, "+
+		"and run this command again. To allow duplicates instead, use: %s",
+		human.Count(check.Duplicates, "duplicate"), x.Command("delete"))
+}
+
+func (g *indexCommands) check(ctx context.Context, _ *cli.Command, conn *remote.Conn) error {
+	tenant := g.conn.tenant
+	// A pattern also matches a misspelled id, which would pass the check.
+	if _, err := remote.Call(ctx, conn, conn.GetTenant, &pb.GetTenantRequest{TenantId: tenant}); err != nil {
+		return err
+	}
+	list, err := remote.Call(ctx, conn, conn.ListIndexes, new(pb.ListIndexesRequest))
+	if err != nil {
+		return err
+	}
+
+	checks := []*remote.UniqueCheck{}
+	for _, listed := range list.Indexes {
+		x := format.DefinitionOf(listed)
+		if !x.Unique || !x.Tenants.Match(tenant) {
+			continue
+		}
+		check, err := conn.CheckUnique(ctx, x, tenant, g.out)
+		if err != nil {
+			return fmt.Errorf("check the index %s: %w", &x, err)
+		}
+		checks = append(checks, check)
+	}
+	return g.reportChecks(checks)
+}
+
+// reportChecks prints the results of a tenant, and fails if it has duplicates.
+func (g *indexCommands) reportChecks(checks []*remote.UniqueCheck) error {
+	var lines []string
+	var duplicates int64
+	for _, c := range checks {
+		lines = append(lines, fmt.Sprintf("the index %s has %s among %s",
+			&c.Index, human.Count(c.Duplicates, "duplicate"), human.Count(c.Keys, "key")))
+		lines = append(lines, c.Lines()...)
+		duplicates += c.Duplicates
+	}
+	if len(checks) == 0 {
+		lines = []string{fmt.Sprintf("tenant %q has no unique index", g.conn.tenant)}
+	}
+
+	err := g.out.object(map[string]any{"checks": checks}, strings.Join(lines, "\n")+"\n")
+	if err != nil || duplicates == 0 {
+		return err
+	}
+	return fmt.Errorf("found %s; change or delete one key of each pair, and run this command again",
+		human.Count(duplicates, "duplicate"))
+}
+
+func (g *indexCommands) deleteUnique(ctx context.Context, definition *pb.IndexDefinition) error {
+	// A coordinator of release 0.6.0 would ignore the flag, and delete the whole index. It never lists the flag.
+	list, err := call(ctx, g.conn, pb.CoordinatorServiceClient.ListIndexes, new(pb.ListIndexesRequest))
+	if err != nil {
+		return err
+	}
+	name := nameOfIndex(definition)
+	if !slices.ContainsFunc(list.Indexes, func(x *pb.Index) bool { return x.Unique && nameOfIndex(x) == name }) {
+		return fmt.Errorf("there is no unique index %s; see: coordinator index list", name)
+	}
+
+	a, err := call(ctx, g.conn, pb.CoordinatorServiceClient.DeleteIndex, &pb.DeleteIndexRequest{Index: definition})
+	if err != nil {
+		return err
+	}
+	return g.out.messagef(a, "the index stays, and is no longer unique: %s\n", name)
+}
+
+// uniqueness returns the column UNIQUE of an index.
+func uniqueness(x *pb.Index) string {
+	switch {
+	case !x.Unique:
+		return "no"
+	case !x.Checked:
+		return "unchecked"
+	}
+	return "yes"
+}
