@@ -88,6 +88,8 @@ func (r *restores) start(t *testing.T) string {
 			return &pb.BeginBackupResponse{ClusterId: "c1"}, nil
 		case *pb.ListRevocationsRequest:
 			return new(pb.ListRevocationsResponse), nil
+		case *pb.ListIndexesRequest:
+			return new(pb.ListIndexesResponse), nil
 		case *pb.ImportVersionsRequest:
 			r.imports = append(r.imports, q)
 			n := int64(len(q.GetVersions()))

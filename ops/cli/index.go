@@ -38,8 +38,8 @@ func (g *indexCommands) command() *cli.Command {
 
 You can interrupt the command, and run it again. The build goes on meanwhile.
 
-With -unique, the command also looks for older duplicates. If it finds any, it lists
-their keys and fails, but the index stays unique, so that no new ones arise.`,
+With -unique, the command also looks for older duplicates. If it finds any, it
+lists their keys and fails. The index stays unique, so that no new ones arise.`,
 				Flags:  g.definitionFlags("refuse writes that would give two keys the same value"),
 				Action: g.conn.connected(g.create),
 			},

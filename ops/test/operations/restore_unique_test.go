@@ -122,7 +122,7 @@ func (s *chainSite) undoAfter(mistake, later func()) *undo.Result {
 	return report.Tenants[0]
 }
 
-func TestUndo_BringsBackAUserUnlessTheAddressIsTaken(t *testing.T) {
+func TestUnique_UndoBringsBackAUserUnlessTheAddressIsTaken(t *testing.T) {
 	runWithUsers(t, "a b", func(s *chainSite) {
 		result := s.undoAfter(func() {
 			s.deleteUser(1)
@@ -135,7 +135,7 @@ func TestUndo_BringsBackAUserUnlessTheAddressIsTaken(t *testing.T) {
 	})
 }
 
-func TestUndo_RepeatsKeysWhoseValuesItFrees(t *testing.T) {
+func TestUnique_UndoRepeatsKeysWhoseValuesItFrees(t *testing.T) {
 	const emails = "a b c d e f g h"
 	runWithUsers(t, emails, func(s *chainSite) {
 		result := s.undoAfter(func() { // Each user takes the address of the previous one.
@@ -148,7 +148,7 @@ func TestUndo_RepeatsKeysWhoseValuesItFrees(t *testing.T) {
 	})
 }
 
-func TestUndo_SwappedValuesStayConflicts(t *testing.T) {
+func TestUnique_UndoLeavesSwappedValuesAsConflicts(t *testing.T) {
 	runWithUsers(t, "a b", func(s *chainSite) {
 		result := s.undoAfter(func() {
 			s.setEmail(1, "z")

@@ -44,6 +44,12 @@ func (*slowImports) ListRevocations(
 	return new(pb.ListRevocationsResponse), nil
 }
 
+func (*slowImports) ListIndexes(
+	context.Context, *pb.ListIndexesRequest, ...grpc.CallOption,
+) (*pb.ListIndexesResponse, error) {
+	return new(pb.ListIndexesResponse), nil
+}
+
 func (c *slowImports) GetTenant(
 	context.Context, *pb.GetTenantRequest, ...grpc.CallOption,
 ) (*pb.GetTenantResponse, error) {
