@@ -13,7 +13,20 @@ from pairdb.testing import Cluster
 README = (Path(__file__).parent.parent / "README.md").read_text()
 CLIENTS = (Path(__file__).parents[4] / "ops/docs/clients.md").read_text()
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README + CLIENTS)
-NAMES = ["tour", "transact", "patch", "parts", "query", "service", "watch", "asyncio", "codec", "tests", "mixed_reads"]
+NAMES = [
+    "tour",
+    "transact",
+    "patch",
+    "parts",
+    "query",
+    "unique",
+    "service",
+    "watch",
+    "asyncio",
+    "codec",
+    "tests",
+    "mixed_reads",
+]
 
 
 @pytest.mark.parametrize("code", BLOCKS, ids=NAMES)

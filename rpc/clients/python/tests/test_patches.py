@@ -193,3 +193,8 @@ def test_a_refusal_after_a_lost_response_stays_in_doubt(
     cluster.lose_responses(1)
     error = failure(call, connect(relay.address))
     assert (error.reason, error.outcome, contents(blocking)) == ("UPGRADE_UNFINISHED", "in_doubt", {"k": '{"n":1}'})
+
+
+@pytest.mark.parametrize("edits", [{"a": 1}, {"a": 1, "a.b": 2}])
+def test_the_error_of_a_single_patch_names_no_step(db: Client, edits: dict[str, int]) -> None:
+    assert not str(failure(db.patch, "absent", set=edits)).startswith(("step", "then"))

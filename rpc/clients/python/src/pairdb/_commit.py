@@ -8,7 +8,7 @@ from typing import Any
 from ._arguments import check
 from ._codec import Codec, base64, to_json
 from ._entry import Duration, Entry, decode_entry, whole_seconds
-from ._errors import InvalidRequest
+from ._errors import InvalidRequest, PairDBError
 from ._http import Request, Response
 from ._patch import Deltas, Edits, Removals, Sums, decode_sums, encode_patch
 from ._session import Session
@@ -383,7 +383,13 @@ async def patch(
     Nothing changes then.
     """
     step = Patch(key, where=where, set=set, remove=remove, add=add, append=append)
-    done = await commit(session, then=[step], idempotency_key=idempotency_key, idempotent=idempotent, timeout=timeout)
+    try:
+        done = await commit(
+            session, then=[step], idempotency_key=idempotency_key, idempotent=idempotent, timeout=timeout
+        )
+    except PairDBError as error:  # The caller has written no steps.
+        error.args = (error.args[0].removeprefix("step 0: ").removeprefix("then[0]: "),)
+        raise
     (sums,) = done.results
     assert isinstance(sums, dict)
     return sums

@@ -22,7 +22,7 @@ class PairDBError(Exception):
     step: int | None = None
     """The index of the step that ended a transaction."""
     key: str | None = None
-    """The key of that step, if it comes from the function of `transact`."""
+    """The key of that step, if it comes from the function of `transact`. With NotUnique, the refused key."""
     duplicate: bool = False
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False
@@ -65,6 +65,14 @@ class NotANumber(PairDBError):
     """The value to increment is not a decimal number, or a value has the wrong type for its patch."""
 
     reason = "NOT_A_NUMBER"
+
+
+class NotUnique(PairDBError):
+    """Another key has the value that a write would give to `key`. Or `create_index` has found duplicates."""
+
+    reason = "NOT_UNIQUE"
+    fields: tuple[str, ...] = ()
+    """The fields of the unique index."""
 
 
 class IdempotencyKeyConflict(PairDBError):
@@ -211,6 +219,9 @@ def decode_error(body: Mapping[str, Any], version: str | None = None) -> PairDBE
         error.version = version
     if isinstance(error, LeaseHeld):
         error.holder = body.get("holder")
+    if isinstance(error, NotUnique):
+        error.key = body.get("key")
+        error.fields = tuple(body.get("fields", ()))
     return error
 
 
@@ -218,6 +229,7 @@ def final_outcome(last: PairDBError, doubt: bool) -> Outcome:
     """Return the outcome of a write from its last error, and from whether any attempt was in doubt.
 
     A rejection by the key's value is stored under the idempotency key, and so holds for all attempts.
+    NotUnique is not stored: an earlier attempt may still take effect once the value is free.
     """
     stored = isinstance(last, ConditionNotMet | OutOfBounds | NotANumber) and last.outcome == "not_applied"
     return "in_doubt" if doubt and not stored else "not_applied"

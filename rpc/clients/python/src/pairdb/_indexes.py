@@ -8,11 +8,14 @@ from typing import Any
 
 from ._codec import to_json
 from ._entry import Duration
-from ._errors import IndexBuilding, IndexNotFound
+from ._errors import IndexBuilding, IndexNotFound, NotUnique
 from ._http import Request, Response
 from ._session import Session, backoff, slack
 
 _PATH = "/v1/indexes"
+# One part of a declaration works for some seconds, which may be more than the client's own timeout.
+_PART_SECONDS = 30
+_MAX_LISTED_DUPLICATES = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,20 +45,38 @@ class Index:
     """Whether enough storage nodes have built the index."""
     bytes: int
     nodes: tuple[IndexProgress, ...]
+    unique: bool = False
+    """Whether writes cannot make duplicates."""
+    checked: bool = False
+    """Whether the index is unique, and no older duplicates were found."""
 
 
 async def create_index(
-    session: Session, prefix: str, fields: Sequence[str], *, tenants: str | None = None, timeout: Duration | None = None
+    session: Session,
+    prefix: str,
+    fields: Sequence[str],
+    *,
+    tenants: str | None = None,
+    unique: bool = False,
+    timeout: Duration | None = None,
 ) -> Index:
     """Declare an index unless it exists, and wait until queries can use it. That needs the role admin.
 
     `tenants` is an id, or a pattern such as "shop-*" or "*", which includes future tenants. The default is the
     client's tenant. Without `timeout`, the call waits as long as the build takes. The build outlasts the call.
+
+    With `unique`, no two keys of a tenant may have the same value. The call then also waits until all coordinators
+    know that, and checks the existing keys. Duplicates raise NotUnique, whose text lists the first of them.
+    The index refuses new duplicates even then: change the listed keys, and repeat the call.
     """
     due = math.inf if timeout is None else session.due(timeout)
+    definition = _definition(tenants or session.tenant_id, prefix, fields)
+    if unique:
+        await _enforce_unique(session, definition, due)
+
     last_poll = due - slack(due)
-    request = _change("POST", tenants or session.tenant_id, prefix, fields)
-    index = await session.call(request, session.due(timeout), _read_index)
+    request = _change("POST", definition)
+    index = await session.call(request, session.due() if timeout is None else due, _read_index)
 
     polls = 0
     while not index.usable:
@@ -74,10 +95,30 @@ async def list_indexes(session: Session, *, timeout: Duration | None = None) -> 
 
 
 async def delete_index(
-    session: Session, prefix: str, fields: Sequence[str], *, tenants: str | None = None, timeout: Duration | None = None
+    session: Session,
+    prefix: str,
+    fields: Sequence[str],
+    *,
+    tenants: str | None = None,
+    unique: bool = False,
+    timeout: Duration | None = None,
 ) -> None:
-    """Delete the index that `create_index` has declared with the same arguments, or raise IndexNotFound."""
-    request = _change("DELETE", tenants or session.tenant_id, prefix, fields)
+    """Delete the index that `create_index` has declared with the same arguments, or raise IndexNotFound.
+
+    With `unique`, the index stays for queries, and only stops refusing duplicates.
+    """
+    due = session.due(timeout)
+    definition = _definition(tenants or session.tenant_id, prefix, fields)
+    if unique:
+        # An older coordinator must never get the field: it might delete the whole index.
+        listed = [
+            _definition(each.tenants, each.prefix, each.fields) for each in await _list(session, due) if each.unique
+        ]
+        if definition not in listed:
+            raise IndexNotFound(f"no such index on {prefix!r} is unique; see: coordinator index list", "not_applied")
+        definition["unique"] = True
+
+    request = _change("DELETE", definition)
     # The last attempt says nothing about an earlier one, whose response may have been lost.
     retried_in_doubt = False
 
@@ -87,15 +128,46 @@ async def delete_index(
 
     request.amend = note_retry
     try:
-        await session.call(request, session.due(timeout), _read_deletion)
+        await session.call(request, due, _read_deletion)
     except IndexNotFound:
         if not retried_in_doubt:
             raise
 
 
-def _change(method: str, tenants: str, prefix: str, fields: Sequence[str]) -> Request:
-    body = to_json({"tenants": tenants, "prefix": prefix, "fields": fields})
-    return Request(method, _PATH, body=body, writes=True, since="0.6.0")
+async def _enforce_unique(session: Session, definition: dict[str, Any], due: float) -> None:
+    """Run all parts of the declaration of a unique index."""
+    listed: list[Mapping[str, str]] = []
+    found = 0
+    token = ""
+    while True:
+        request = Request("POST", f"{_PATH}/unique", body=to_json(definition | {"page_token": token}), since="0.7.0")
+        part_due = session.due(max(session.timeout, _PART_SECONDS)) if due == math.inf else due
+        token, duplicates, passed = await session.call(request, part_due, _read_part)
+        found += len(duplicates)
+        listed = (listed + duplicates)[:_MAX_LISTED_DUPLICATES]
+        if not token:
+            break
+    if not passed:
+        raise _duplicates_error(definition, listed, found)
+
+
+def _duplicates_error(definition: Mapping[str, Any], listed: list[Mapping[str, str]], found: int) -> NotUnique:
+    pairs = [f"{pair['key']!r} and {pair['other_key']!r} in the tenant {pair['tenant_id']!r}" for pair in listed]
+    if found > len(listed):
+        pairs.append(f"and {found - len(listed)} more")
+    error = NotUnique(
+        f"the index on {definition['prefix']!r} refuses new duplicates, but has older ones: {'; '.join(pairs)}"
+    )
+    error.fields = tuple(definition["fields"])
+    return error
+
+
+def _definition(tenants: str, prefix: str, fields: Sequence[str]) -> dict[str, Any]:
+    return {"tenants": tenants, "prefix": prefix, "fields": list(fields)}
+
+
+def _change(method: str, definition: Mapping[str, Any]) -> Request:
+    return Request(method, _PATH, body=to_json(definition), writes=True, since="0.6.0")
 
 
 async def _list(session: Session, due: float) -> list[Index]:
@@ -110,8 +182,16 @@ async def _refreshed(session: Session, index: Index, due: float) -> Index:
 
 
 def _index(body: Mapping[str, Any]) -> Index:
-    nodes = tuple(map(_progress, body["nodes"]))
-    return Index(body["tenants"], body["prefix"], tuple(body["fields"]), body["usable"], body["bytes"], nodes)
+    return Index(
+        tenants=body["tenants"],
+        prefix=body["prefix"],
+        fields=tuple(body["fields"]),
+        usable=body["usable"],
+        bytes=body["bytes"],
+        nodes=tuple(map(_progress, body["nodes"])),
+        unique=body.get("unique", False),
+        checked=body.get("checked", False),
+    )
 
 
 def _progress(body: Mapping[str, Any]) -> IndexProgress:
@@ -132,6 +212,11 @@ async def _read_index(response: Response) -> Index:
 
 async def _read_indexes(response: Response) -> list[Index]:
     return [_index(body) for body in response.json()["indexes"]]
+
+
+async def _read_part(response: Response) -> tuple[str, list[Mapping[str, str]], bool]:
+    part = response.json()
+    return part["next_page_token"], part["duplicates"], part["passed"]
 
 
 async def _read_deletion(response: Response) -> None:

@@ -48,10 +48,10 @@ class Cluster:
         self._post("http", "v1/tenants", json.dumps({"tenant_id": name}))
         return name
 
-    def create_index(self, prefix: str, fields: Sequence[str]) -> None:
+    def create_index(self, prefix: str, fields: Sequence[str], *, unique: bool = False) -> None:
         """Declare an index for all present and future tenants, and wait until queries can use it."""
         with self.client() as admin:
-            admin.create_index(prefix, fields, tenants="*")
+            admin.create_index(prefix, fields, tenants="*", unique=unique)
 
     def stop_node(self, node: str) -> None:
         """Make "storage-1", "storage-2" or "storage-3" unreachable. With two stopped, there is no quorum."""
