@@ -92,7 +92,8 @@ async function forEach(queue: string[], call: (key: string) => Promise<unknown>)
       if (!(error instanceof PairDBError)) throw error;
       if (error.temporary && error.outcome !== "in_doubt" && successes > before) return run(key);
       failed.set(key, error);
-      if (successes > before || hasReason(error, "INVALID_REQUEST", "QUOTA_EXCEEDED", "OUTCOME_UNKNOWN")) return;
+      const onlyThisKey = hasReason(error, "INVALID_REQUEST", "NOT_UNIQUE", "QUOTA_EXCEEDED", "OUTCOME_UNKNOWN");
+      if (successes > before || onlyThisKey) return;
       const unsent = amend(error, { outcome: "not_applied" });
       for (const rest of keys) failed.set(rest, unsent);
     }

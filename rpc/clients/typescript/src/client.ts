@@ -1,7 +1,7 @@
 import { checked, checkedDeletion, expect, FUNCTION, ITERABLE, TENANT } from "./arguments.js";
 import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
 import { commit, type Committed, increment, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
-import { invalid } from "./errors.js";
+import { invalid, PairDBError } from "./errors.js";
 import { createIndex, deleteIndex, type Index, type IndexOptions, listIndexes } from "./indexes.js";
 import { isData } from "./json.js";
 import { get, list, put, remove, stat, stats } from "./keys.js";
@@ -89,7 +89,7 @@ export class Client implements Disposable {
   async patch(key: string, options: Patch & WriteOptions): Promise<Sums> {
     const { where, set, remove, add, append, ...rest } = checked("patch", options, arguments[2]);
     const step = new EncodedPatch(expect("the key", key), { where, set, remove, add, append });
-    const { results } = await commit(this.#transport, { then: [step] }, rest);
+    const { results } = await commit(this.#transport, { then: [step] }, rest).catch(withoutStep);
     return results[0]!.sums!;
   }
 
@@ -301,6 +301,10 @@ export class Client implements Disposable {
   /**
    * Declares an index unless it exists, and waits until queries can use it. That needs the role `admin`.
    * Without `timeout`, the call waits as long as the build takes. The build outlasts the call.
+   *
+   * With `unique`, the call also waits until all coordinators know that, and checks the existing keys. Duplicates fail
+   * it with `NOT_UNIQUE`, whose message lists the first of them. The index refuses new duplicates even then: change
+   * the listed keys, and repeat the call.
    */
   async createIndex(prefix: string, fields: readonly string[], options: IndexOptions = {}): Promise<Index> {
     return createIndex(this.#transport, prefix, fields, checked("createIndex", options, arguments[3]));
@@ -311,7 +315,10 @@ export class Client implements Disposable {
     return listIndexes(this.#transport, checked("call", options));
   }
 
-  /** Deletes the index that `createIndex` has declared with the same arguments, or fails with `INDEX_NOT_FOUND`. */
+  /**
+   * Deletes the index that `createIndex` has declared with the same arguments, or fails with `INDEX_NOT_FOUND`.
+   * With `unique`, the index stays for queries, and only stops refusing duplicates.
+   */
   async deleteIndex(prefix: string, fields: readonly string[], options: IndexOptions = {}): Promise<void> {
     return deleteIndex(this.#transport, prefix, fields, checked("deleteIndex", options, arguments[3]));
   }
@@ -343,4 +350,11 @@ function variable(name: string): string | undefined {
   const value = process.env[name];
   if (value === "") throw invalid(`$${name} is empty; give it a value, or unset it`);
   return value;
+}
+
+/** Throws the error of a commit's only step, for a caller who has written no steps. */
+function withoutStep(error: unknown): never {
+  if (!(error instanceof PairDBError)) throw error;
+  const message = error.message.replace(/^(step 0|then\[0\]): /, "");
+  throw new PairDBError(error.reason, message, { ...error, cause: error.cause });
 }

@@ -37,6 +37,7 @@ export type Reason =
   | "KEY_NOT_FOUND"
   | "LEASE_HELD"
   | "LEASE_LOST" // The lease has ended before its callback.
+  | "NOT_UNIQUE"
   | "OUTCOME_UNKNOWN"
   | "QUOTA_EXCEEDED"
   | "TENANT_EXISTS"
@@ -68,8 +69,10 @@ export class PairDBError extends Error {
   declare readonly holder?: string;
   /** The index of the step that has ended a transaction. */
   declare readonly step?: number;
-  /** The key of that step, if it comes from the function of `transact`. */
+  /** The key of that step, if it comes from the function of `transact`. With `NOT_UNIQUE`: the refused key. */
   declare readonly key?: string;
+  /** With `NOT_UNIQUE`: the fields of the unique index. */
+  declare readonly fields?: readonly string[];
   /** The error is the stored response to an earlier request with the same idempotency key. */
   declare readonly duplicate?: boolean;
 

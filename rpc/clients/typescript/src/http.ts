@@ -73,6 +73,8 @@ export interface ErrorBody {
   retry_after_ms?: number;
   request_id?: string;
   holder?: string;
+  key?: string;
+  fields?: string[];
   step?: number;
   is_duplicate?: boolean;
   late_stamp?: boolean;
@@ -151,7 +153,17 @@ export function requireNoContent({ status = 204 }: Reply): void {
 
 export function decodeError(error: ErrorBody, version?: string): PairDBError {
   const { outcome, holder, step, retry_after_ms: retryAfter, request_id: requestId, is_duplicate: duplicate } = error;
-  const details = { outcome, holder, step, retryAfter, requestId, duplicate, version };
+  const details = {
+    outcome,
+    holder,
+    step,
+    retryAfter,
+    requestId,
+    duplicate,
+    version,
+    key: error.key,
+    fields: error.fields,
+  };
   return new PairDBError(error.reason, error.message, details);
 }
 

@@ -10,6 +10,8 @@ import { sharingTimeout, slackOf, type Transport } from "./transport.js";
 export interface IndexOptions extends CallOptions {
   /** An id, or a pattern such as `shop-*` or `*`, which includes future tenants. The default is the client's tenant. */
   tenants?: string | undefined;
+  /** No two keys of a tenant may have the same value. */
+  unique?: boolean | undefined;
 }
 
 /** A secondary index on fields of JSON values. */
@@ -19,6 +21,10 @@ export interface Index {
   fields: readonly string[];
   /** Enough storage nodes have built the index. */
   usable: boolean;
+  /** Writes cannot make duplicates. */
+  unique: boolean;
+  /** The index is unique, and no older duplicates were found. */
+  checked: boolean;
   bytes: number;
   nodes: IndexProgress[];
 }
@@ -38,9 +44,17 @@ export interface IndexProgress {
 }
 
 type ProgressBody = Omit<IndexProgress, "nodeId" | "crowdedKeys"> & { node_id: string; crowded_keys: number };
-type IndexBody = Omit<Index, "nodes"> & { nodes: ProgressBody[] };
+type Flags = "unique" | "checked";
+type IndexBody = Omit<Index, "nodes" | Flags> & Partial<Pick<Index, Flags>> & { nodes: ProgressBody[] };
+type Definition = Pick<Index, "tenants" | "prefix" | "fields">;
+type Duplicate = { tenant_id: string; key: string; other_key: string };
+type PartBody = { next_page_token: string; duplicates: Duplicate[]; passed: boolean };
 
 const ROUTE = { path: "/v1/indexes", since: "0.6.0" };
+const UNIQUE_ROUTE = { path: "/v1/indexes/unique", since: "0.7.0" };
+/** One part of a declaration works for some seconds, which may be more than the client's own timeout. */
+const PART_TIMEOUT = 30_000;
+const MAX_LISTED_DUPLICATES = 10;
 
 export async function createIndex(
   transport: Transport,
@@ -48,10 +62,13 @@ export async function createIndex(
   fields: readonly string[],
   options: IndexOptions,
 ): Promise<Index> {
-  const body = definitionOf(options.tenants ?? transport.tenant, prefix, fields);
+  const definition = definitionOf(options.tenants ?? transport.tenant, prefix, fields);
   const remaining = sharingTimeout(options);
+  if (options.unique) await enforceUnique(transport, definition, remaining);
+
+  const body = JSON.stringify(definition);
   const read = (reply: Reply) => indexOf(readJson<{ index: IndexBody }>(reply).index);
-  let index = await transport.send({ method: "POST", ...ROUTE, body, write: true, read }, options);
+  let index = await transport.send({ method: "POST", ...ROUTE, body, write: true, read }, remaining());
 
   const name = `the index on ${JSON.stringify(prefix)}`;
   using scope = transport.scope(options.signal);
@@ -63,11 +80,43 @@ export async function createIndex(
     await scope.sleep(pause);
 
     const all = await listIndexes(transport, remaining());
-    const listed = all.find((each) => definitionOf(each.tenants, each.prefix, each.fields) === body);
+    const listed = all.find((each) => matches(each, definition));
     if (!listed) throw new PairDBError("INDEX_NOT_FOUND", `${name} was deleted during its build`);
     index = listed;
   }
   return index;
+}
+
+/** Runs all parts of the declaration of a unique index. */
+async function enforceUnique(
+  transport: Transport,
+  definition: Definition,
+  remaining: () => CallOptions,
+): Promise<void> {
+  const listed: Duplicate[] = [];
+  let found = 0;
+  let part: PartBody | undefined;
+  do {
+    const { signal, timeout = Math.max(transport.timeout({}), PART_TIMEOUT) } = remaining();
+    const body: string = JSON.stringify({ ...definition, page_token: part?.next_page_token });
+    part = await transport.send(
+      { method: "POST", ...UNIQUE_ROUTE, body, read: readJson<PartBody> },
+      { signal, timeout },
+    );
+    found += part.duplicates.length;
+    listed.push(...part.duplicates.slice(0, MAX_LISTED_DUPLICATES - listed.length));
+  } while (part.next_page_token);
+  if (!part.passed) throw duplicatesError(definition, listed, found);
+}
+
+function duplicatesError({ prefix, fields }: Definition, listed: Duplicate[], found: number): PairDBError {
+  const quote = JSON.stringify;
+  const pairs = listed.map(
+    (each) => `${quote(each.key)} and ${quote(each.other_key)} in the tenant ${quote(each.tenant_id)}`,
+  );
+  if (found > listed.length) pairs.push(`and ${found - listed.length} more`);
+  const message = `the index on ${quote(prefix)} refuses new duplicates, but has older ones: ${pairs.join("; ")}`;
+  return new PairDBError("NOT_UNIQUE", message, { fields });
 }
 
 export function listIndexes(transport: Transport, options: CallOptions): Promise<Index[]> {
@@ -81,9 +130,20 @@ export async function deleteIndex(
   fields: readonly string[],
   options: IndexOptions,
 ): Promise<void> {
-  const body = definitionOf(options.tenants ?? transport.tenant, prefix, fields);
+  const definition = definitionOf(options.tenants ?? transport.tenant, prefix, fields);
+  const remaining = sharingTimeout(options);
+  if (options.unique) {
+    // An older coordinator must never get the field: it might delete the whole index.
+    const all = await listIndexes(transport, remaining());
+    if (!all.some((each) => each.unique && matches(each, definition))) {
+      const message = `no such index on ${JSON.stringify(prefix)} is unique; see: coordinator index list`;
+      throw new PairDBError("INDEX_NOT_FOUND", message, { outcome: "not_applied" });
+    }
+  }
+
+  const body = JSON.stringify(options.unique ? { ...definition, unique: true } : definition);
   try {
-    await transport.send({ method: "DELETE", ...ROUTE, body, write: true, read: readJson }, options);
+    await transport.send({ method: "DELETE", ...ROUTE, body, write: true, read: readJson }, remaining());
   } catch (error) {
     // An earlier attempt, whose response was lost, may have deleted the index.
     const repeated = hasReason(error, "INDEX_NOT_FOUND") && error.attempts! > 1;
@@ -91,16 +151,16 @@ export async function deleteIndex(
   }
 }
 
-function definitionOf(tenants: string, prefix: string, fields: readonly string[]): string {
-  return JSON.stringify({
-    tenants,
-    prefix: expect("the prefix", prefix),
-    fields: expect("fields", fields, FIELD_LIST),
-  });
+function definitionOf(tenants: string, prefix: string, fields: readonly string[]): Definition {
+  return { tenants, prefix: expect("the prefix", prefix), fields: [...expect("fields", fields, FIELD_LIST)] };
 }
 
-function indexOf({ tenants, prefix, fields, usable, bytes, nodes }: IndexBody): Index {
-  return { tenants, prefix, fields, usable, bytes, nodes: nodes.map(progressOf) };
+function matches({ tenants, prefix, fields }: Index, definition: Definition): boolean {
+  return JSON.stringify({ tenants, prefix, fields }) === JSON.stringify(definition);
+}
+
+function indexOf({ tenants, prefix, fields, usable, unique = false, checked = false, bytes, nodes }: IndexBody): Index {
+  return { tenants, prefix, fields, usable, unique, checked, bytes, nodes: nodes.map(progressOf) };
 }
 
 function progressOf({ node_id, crowded_keys, ...rest }: ProgressBody): IndexProgress {

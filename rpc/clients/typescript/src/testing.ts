@@ -6,6 +6,7 @@ import { once } from "node:events";
 import type { Socket } from "node:net";
 import { createInterface } from "node:readline";
 import { Client } from "./client.js";
+import type { IndexOptions } from "./indexes.js";
 import type { ClientOptions } from "./options.js";
 
 export type StorageNode = "storage-1" | "storage-2" | "storage-3";
@@ -21,7 +22,7 @@ export interface Cluster extends AsyncDisposable {
   /** Creates a tenant and returns its client, so that tests without faults can share a cluster. */
   newTenant(tenant?: string): Promise<Client>;
   /** Declares an index for all present and future tenants, and waits until queries can use it. */
-  createIndex(prefix: string, fields: readonly string[]): Promise<void>;
+  createIndex(prefix: string, fields: readonly string[], options?: Pick<IndexOptions, "unique">): Promise<void>;
   /** Makes a storage node unreachable. With two stopped, there is no quorum. */
   stopNode(node: StorageNode): Promise<void>;
   startNode(node: StorageNode): Promise<void>;
@@ -74,9 +75,9 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Cluste
       await post(`http://${addresses.http}/v1/tenants`, JSON.stringify({ tenant_id: tenant }));
       return connect({ tenant });
     },
-    async createIndex(prefix, fields) {
+    async createIndex(prefix, fields, options) {
       using admin = new Client({ addresses: addresses.http });
-      await admin.createIndex(prefix, fields, { tenants: "*" });
+      await admin.createIndex(prefix, fields, { ...options, tenants: "*" });
     },
     stopNode: (node) => dev(`nodes/${node}/stop`),
     startNode: (node) => dev(`nodes/${node}/start`),

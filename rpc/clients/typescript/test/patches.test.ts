@@ -166,3 +166,9 @@ test("the refusal of a patch after a lost response stays in doubt", async () => 
     assert.deepEqual(await contents(), { k: '{"n":1}' });
   }
 });
+
+test("the error of a single patch names no step", async () => {
+  const message = /^(?!step|then)/;
+  await assert.rejects(db.patch("absent", addOne), { reason: "CONDITION_NOT_MET", message });
+  await assert.rejects(db.patch("absent", { set: { a: 1, "a.b": 2 } }), { reason: "INVALID_REQUEST", message });
+});
