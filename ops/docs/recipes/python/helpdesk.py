@@ -1,7 +1,6 @@
 """A help desk in Flask: each customer has a tenant with tickets, and a background job marks the overdue ones."""
 
 import asyncio
-import hmac
 import signal
 from contextlib import suppress
 from datetime import datetime, timezone
@@ -27,15 +26,17 @@ client = pairdb.Client()  # All threads share the client, and it survives gunico
 @app.cli.command()
 def migrate() -> None:
     """Declare the indexes, for present and future customers. Run this in every deploy."""
+    client.create_index("account/", ["email"], unique=True)
     client.create_index("ticket/", ["status", "created"], tenants="*")
     client.create_index("ticket/", ["assignee", "status", "created"], tenants="*")
 
 
 @app.post("/sign-up")
 def sign_up() -> tuple[Json, int]:
-    account = {"tenant": uuid4().hex, "password": generate_password_hash(request.form["password"])}
-    with suppress(pairdb.ConditionNotMet):
-        client.put(account_key(), account, if_absent=True)  # Only one account gets the address.
+    password = generate_password_hash(request.form["password"])
+    account = {"tenant": uuid4().hex, "email": address(), "password": password}
+    with suppress(pairdb.NotUnique):
+        client.put(make_key("account", account["tenant"]), account)  # Only one account gets the address.
 
     # If a sign-up has failed halfway, its repetition finds the account, and creates the missing tenant.
     tenant = authenticate() or abort(409, "The address is taken.")
@@ -53,16 +54,15 @@ def sign_in() -> Json:
 
 def authenticate() -> str | None:
     """Return the tenant of the form's address, if the password is right."""
-    entry = client.get(account_key())
-    if entry and check_password_hash(entry.json()["password"], request.form["password"]):
-        return str(entry.json()["tenant"])
+    for entry in client.query("account/", {"email": address()}):
+        if check_password_hash(entry.json()["password"], request.form["password"]):
+            return str(entry.json()["tenant"])
     return None
 
 
-def account_key() -> str:
-    """Name an account by a hash of the form's address, because the names of keys appear in logs."""
-    address = request.form["email"].strip().lower()
-    return make_key("account", hmac.new(app.config["ADDRESS_KEY"].encode(), address.encode(), "sha256").hexdigest())
+def address() -> str:
+    """Return the form's address in lower case, because an index compares text exactly."""
+    return request.form["email"].strip().lower()
 
 
 def customer() -> pairdb.Client:

@@ -33,7 +33,7 @@ def client(pairdb_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator
     """Connect the application to an empty cluster, and declare its indexes."""
     with pairdb_cluster.client(timeout=PATIENCE) as client:
         monkeypatch.setattr(helpdesk, "client", client)
-        app.config.update(TESTING=True, SECRET_KEY="cookies", ADDRESS_KEY="addresses", PAGE_SIZE=2)
+        app.config.update(TESTING=True, SECRET_KEY="cookies", PAGE_SIZE=2)
         app.test_cli_runner().invoke(args="migrate", catch_exceptions=False)
         yield client
 
@@ -214,7 +214,6 @@ def test_under_gunicorn(pairdb_cluster: Cluster, client: Client, tmp_path: Path)
     environment = os.environ | {
         "COORDINATOR_HTTP_ADDR": pairdb_cluster.addresses["http"],
         "FLASK_SECRET_KEY": "cookies",
-        "FLASK_ADDRESS_KEY": "addresses",
         "FLASK_OVERDUE_SECONDS": "0",
     }
     with ExitStack() as stack:

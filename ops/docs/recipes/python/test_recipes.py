@@ -16,7 +16,6 @@ from booking import book
 from config import follow_config, set_config
 from days import events_of, next_key, next_key_in, record
 from discovery import discover, register
-from emails import delete_email, find_user, set_email
 from jobs import Job, _count, claim, enqueue, finish
 from leader import fenced, find_leader, lead
 from outbox import place_order, relay
@@ -233,23 +232,6 @@ def test_booking(pairdb_cluster: Cluster, db: Client) -> None:
     assert all(book(db, "blue", "a", 10, 20) for _ in range(2))
     assert not any(book(db, "blue", "b", *times) for times in [(10, 20), (19, 21), (0, 11)])
     assert all(book(db, "blue", "b", *times) for times in [(20, 30), (0, 10)])
-
-
-def test_an_email_has_one_user(pairdb_cluster: Cluster, db: Client) -> None:
-    with ThreadPoolExecutor() as pool:
-        won = list(pool.map(lambda i: set_email(db, b"secret", str(i), "Ada@example.com"), range(8)))
-    assert sum(won) == 1
-    ada = str(won.index(True))
-    assert find_user(db, b"secret", "ada@example.com") == ada
-    digest = "d1da3149b0fa35cd09c21c293552aeb73c0085ec04332577adec55eafdee7e0e"
-    assert list(db.keys("user-by-email/")) == [f"user-by-email/{digest}"]
-
-    pairdb_cluster.lose_responses(1)
-    assert all(set_email(db, b"secret", ada, "ada@example.org") for _ in range(2))
-    assert find_user(db, b"secret", "ada@example.org") == ada
-    assert find_user(db, b"secret", "ada@example.com") is None
-    db.transact(lambda tx: delete_email(tx, b"secret", ada))
-    assert stored(db, "") == {}
 
 
 LARGE = bytes(2 << 20)

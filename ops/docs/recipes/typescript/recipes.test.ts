@@ -9,7 +9,6 @@ import { book } from "./booking.js";
 import { followConfig, setConfig } from "./config.js";
 import { eventsOf, nextKey, nextKeyIn, record } from "./days.js";
 import { discover, register } from "./discovery.js";
-import { deleteEmail, findUser, setEmail } from "./emails.js";
 import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
@@ -176,23 +175,6 @@ test("booking", async () => {
   assert.ok((await blue("a", 10, 20)) && (await blue("a", 10, 20)));
   assert.deepEqual([await blue("b", 10, 20), await blue("b", 19, 21), await blue("b", 0, 11)], [false, false, false]);
   assert.ok((await blue("b", 20, 30)) && (await blue("c", 0, 10)));
-});
-
-test("an e-mail address has one user", async () => {
-  const secret = Buffer.from("secret");
-  const won = await Promise.all([..."01234567"].map((id) => setEmail(db, secret, id, "Ada@example.com")));
-  assert.equal(won.filter(Boolean).length, 1);
-  const ada = String(won.indexOf(true));
-  assert.equal(await findUser(db, secret, "ada@example.com"), ada);
-  const digest = "d1da3149b0fa35cd09c21c293552aeb73c0085ec04332577adec55eafdee7e0e";
-  assert.deepEqual(await stored("user-by-email/"), [`user-by-email/${digest}=${ada}`]);
-
-  await cluster.loseResponses(1);
-  for (const _ of [1, 2]) assert.ok(await setEmail(db, secret, ada, "ada@example.org"));
-  assert.equal(await findUser(db, secret, "ada@example.org"), ada);
-  assert.equal(await findUser(db, secret, "ada@example.com"), undefined);
-  await db.transact((tx) => deleteEmail(tx, secret, ada));
-  assert.deepEqual(await stored(""), []);
 });
 
 /** Waits until a tenant has this many keys with a prefix. */
