@@ -90,7 +90,9 @@ func (g *Gate) startUpdate(
 	}
 
 	// Slots limit how many values of unknown size a tenant fetches at once. A lease is known to be small.
-	if update.NeedsValue && !update.Lease {
+	// Under a unique index, the update runs as a transaction, which fetches the value in any case.
+	fetches := update.NeedsValue || g.Checker.hasUniqueIndex(r.Tenant, r.Key)
+	if fetches && !update.Lease {
 		mayFetch := o.awaitSlot()
 		if !mayFetch {
 			return

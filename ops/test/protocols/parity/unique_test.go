@@ -367,6 +367,28 @@ func TestSearchCostsTwoOperations(t *testing.T) {
 	})
 }
 
+// A transaction fetches the whole earlier value, even for a condition that does not look at it.
+func TestEveryWriteOfACoveredKeyNeedsASlotOfTheByteRate(t *testing.T) {
+	withScale(t, slowRate, func(s *scale) {
+		s.declare("u/", "e")
+		l := s.gate.Limiter()
+		for range 8 {
+			pass := must.Value(l.Enter(cluster.Tenant, 0, time.Now().Add(time.Minute)))(s.t)
+			must.Succeed(s.t, l.AwaitSlot(&pass, 0))
+			defer l.Leave(pass, 0, nil)
+		}
+
+		u := users{s.site, connectGRPC(s.site, "").(*grpcClient)}
+		absent := &pb.Condition{Test: &pb.Condition_Absent{Absent: true}}
+		for key, reason := range map[string]string{"other": "", "u/a": "RATE_LIMIT_EXCEEDED"} {
+			for _, condition := range []*pb.Condition{absent, nil} {
+				write := &pb.WriteKeyValueRequest{Key: key, Value: []byte("1"), Condition: condition}
+				u.wantReason(write, errOf(u.write(write)), reason)
+			}
+		}
+	})
+}
+
 func TestFrozenTenantIsRefusedBeforeAnySearch(t *testing.T) {
 	withUsers(t, func(u users) {
 		u.put("u/a", `{"e":1}`, "")
