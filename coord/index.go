@@ -14,9 +14,12 @@ const (
 	MaxIndexes       = 256 // MaxIndexes bounds the definitions of a cluster.
 	MaxIndexesPerKey = 16
 	MaxIndexFields   = 4
-	MaxAlternatives  = 32   // MaxAlternatives bounds the values of the condition "in".
+	MaxAlternatives  = 256  // MaxAlternatives bounds the values of the condition "in".
 	MaxOpaqueKeys    = 1024 // MaxOpaqueKeys bounds ScanPage.Opaque.
 )
+
+// MaxAlternativesBefore7 replaces MaxAlternatives until ClusterVersion7.
+const MaxAlternativesBefore7 = 32
 
 // TenantPattern selects present and future tenants: by an id, or by the beginning of their ids and a "*".
 type TenantPattern string
@@ -46,7 +49,7 @@ type Index struct {
 	Tenants TenantPattern `json:"tenants"`
 	// Prefix selects the keys. A part "*/" stands for any one part of a key, and each such part has its own entries.
 	Prefix string   `json:"prefix"`
-	Fields []string `json:"fields"` // Fields are paths such as address.city, or tags[] for an array's elements.
+	Fields []string `json:"fields"` // Fields are paths such as address.city, or tags[] and items[].sku for arrays.
 
 	// The remaining fields need ClusterVersion7. They are no part of the index's identity, and nodes ignore them.
 	Unique    bool   `json:"unique,omitempty"`     // Unique refuses the writes that would make a duplicate.

@@ -35,7 +35,8 @@ const ClusterVersion5 ClusterVersion = 5
 // listings skip gaps of dead names, and storage nodes keep secondary indexes.
 const ClusterVersion6 ClusterVersion = 6
 
-// ClusterVersion7 is the cluster version of release 0.7.0. With it, an index can be unique.
+// ClusterVersion7 is the cluster version of release 0.7.0. With it, an index can be unique, or have a field such as
+// items[].sku, and a scan of entries can have MaxAlternatives.
 const ClusterVersion7 ClusterVersion = 7
 
 const epochsPerVersion = 1_000_000_000

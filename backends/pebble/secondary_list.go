@@ -29,7 +29,7 @@ func (n *Node) listEntries(ctx context.Context, h coord.Header, req *coord.Index
 		if err == nil && !page.MoreOpaque {
 			err = rows.Entries(n.records.entryVisitor(ctx, b))
 		}
-		page.Visited += len(page.Opaque)
+		page.Visited += len(page.Opaque) + len(req.Fixed) - 1 // Each further alternative costs a seek.
 		if err != nil || len(b.unread) == 0 {
 			return err
 		}

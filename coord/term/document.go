@@ -14,24 +14,35 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// elementsSuffix ends a field that stands for the elements of an array.
-const elementsSuffix = "[]"
+// elementsMark follows the path of an array in a field that stands for its elements, or for a field of each.
+const elementsMark = "[]"
 
 // maxFieldBytes limits the path of a field.
 const maxFieldBytes = 256
 
-// IsArray reports whether a field stands for the elements of an array, as tags[] does.
-func IsArray(field string) bool { return strings.HasSuffix(field, elementsSuffix) }
+// IsArray reports whether a field has a value for each element of an array, as tags[] and items[].sku do.
+func IsArray(field string) bool { return strings.Contains(field, elementsMark) }
 
-func pathOf(field string) string { return strings.TrimSuffix(field, elementsSuffix) }
+// IsInElements reports whether a field lies in the objects of an array, as items[].sku does.
+func IsInElements(field string) bool { return strings.Contains(field, elementsMark+".") }
+
+// pathOf returns the part of a field before any [].
+func pathOf(field string) string {
+	path, _, _ := strings.Cut(field, elementsMark)
+	return path
+}
 
 // CheckField returns a coord.ErrInvalidRequest for a malformed field. where says where it was found.
 func CheckField(where, field string) error {
-	path := pathOf(field)
+	path := strings.TrimSuffix(field, elementsMark)
+	if array, inner, ok := strings.Cut(field, elementsMark+"."); ok {
+		path = array + "." + inner
+	}
 	reserved := func(r rune) bool { return r == '[' || r == ']' || r == utf8.RuneError || unicode.IsControl(r) }
 	hasEmptyName := strings.Contains("."+path+".", "..")
 	if len(path) > maxFieldBytes || hasEmptyName || strings.ContainsFunc(path, reserved) {
-		return invalid("%s: the field %.64q is malformed, want up to %d bytes such as status, address.city or tags[]",
+		return invalid("%s: the field %.64q is malformed, want up to %d bytes with at most one [], "+
+			"such as status, address.city, tags[] or items[].sku",
 			where, field, maxFieldBytes)
 	}
 	return nil
@@ -49,7 +60,8 @@ type Document struct {
 
 	input   bytes.Buffer
 	decoder jsontext.Decoder
-	term    []byte // term is a reusable buffer.
+	term    []byte    // term is a reusable buffer.
+	element *Document // element reads the objects in an array. It is nil until one is needed.
 }
 
 // member is a field's path, and its value in the document. The value is empty if the field is missing.
@@ -155,13 +167,25 @@ func (d *Document) Join(fields []string) string {
 	return string(d.term)
 }
 
-// terms yields the term of a field, or that of each element. Each is valid until the next. Only an array has elements.
+// terms yields the term of each of a field's values. Each is valid until the next.
 func (d *Document) terms(field string) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
-		value := d.valueOf(field)
-		if !IsArray(field) {
+		for value := range d.values(field) {
 			d.term = appendTerm(d.term[:0], value)
-			yield(d.term)
+			if !yield(d.term) {
+				return
+			}
+		}
+	}
+}
+
+// values yields the value of a field, or one for each element. A missing one is empty. Only an array has elements.
+func (d *Document) values(field string) iter.Seq[jsontext.Value] {
+	return func(yield func(jsontext.Value) bool) {
+		value := d.valueOf(field)
+		_, inner, isArray := strings.Cut(field, elementsMark)
+		if !isArray {
+			yield(value)
 			return
 		}
 		if value.Kind() != '[' {
@@ -172,10 +196,24 @@ func (d *Document) terms(field string) iter.Seq[[]byte] {
 		_, _ = d.decoder.ReadToken() // Read has checked the syntax.
 		for d.decoder.PeekKind() != ']' {
 			element, err := d.decoder.ReadValue()
-			d.term = appendTerm(d.term[:0], element)
-			if err != nil || !yield(d.term) {
+			if err != nil || !yield(d.within(element, strings.TrimPrefix(inner, "."))) {
 				return
 			}
 		}
 	}
+}
+
+// within returns the value at a path in an element, or the element itself if the path is empty.
+func (d *Document) within(element jsontext.Value, path string) jsontext.Value {
+	if path == "" {
+		return element
+	}
+	if element.Kind() != '{' {
+		return nil
+	}
+	if d.element == nil {
+		d.element = new(Document)
+	}
+	d.element.Read(element, []string{path})
+	return d.element.valueOf(path)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sort"
 
 	"github.com/go-json-experiment/json/jsontext"
 
@@ -27,7 +28,7 @@ type Condition struct {
 	Field    string
 	Operator string
 	// Terms has the terms that pass, or with "!=" the one that fails. The intervals also have whatever is appended to
-	// those terms. If IsEquality, each interval has only the term Low.
+	// those terms. They are sorted, and disjoint. If IsEquality, each interval has only the term Low.
 	Terms []coord.Interval
 }
 
@@ -61,10 +62,10 @@ func (c *Condition) Holds(d *Document) bool { return c.finds(d) != c.IsNegation(
 // finds reports whether the document's field has one of c.Terms.
 func (c *Condition) finds(d *Document) bool {
 	for term := range d.terms(c.Field) {
-		for _, terms := range c.Terms {
-			if terms.Low <= string(term) && string(term) < terms.High {
-				return true
-			}
+		// The intervals are sorted, and do not overlap, so only the first that ends above the term can have it.
+		at := sort.Search(len(c.Terms), func(i int) bool { return string(term) < c.Terms[i].High })
+		if at < len(c.Terms) && c.Terms[at].Low <= string(term) {
+			return true
 		}
 	}
 	return false
@@ -193,8 +194,12 @@ func (p *filterParser) readAlternatives() (terms []coord.Interval, err error) {
 		}
 		terms = append(terms, one...)
 	}
-	slices.SortFunc(terms, func(a, b coord.Interval) int { return cmp.Compare(a.Low, b.Low) })
+	sortIntervals(terms)
 	return slices.Compact(terms), nil
+}
+
+func sortIntervals(terms []coord.Interval) {
+	slices.SortFunc(terms, func(a, b coord.Interval) int { return cmp.Compare(a.Low, b.Low) })
 }
 
 func equalTo(value jsontext.Value) ([]coord.Interval, error) {
@@ -255,8 +260,9 @@ func startingWith(value jsontext.Value) ([]coord.Interval, error) {
 	}
 
 	terms := []coord.Interval{WithPrefix(string(appendBeginning(nil, text)))}
-	if instant := inUTC(text); !bytes.Equal(instant, text) {
-		terms = append(terms, WithPrefix(string(appendText(nil, instant)))) // A time begins with itself too.
+	if itself := string(appendText(nil, inUTC(text))); !terms[0].Contains(itself) {
+		terms = append(terms, WithPrefix(itself)) // A time begins with itself too, although its term is that of UTC.
 	}
+	sortIntervals(terms)
 	return terms, nil
 }

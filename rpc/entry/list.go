@@ -71,7 +71,7 @@ func (o *Operation) list(l *Listing) (err error) {
 	} else {
 		page.KeysPage, page.NextToken, err = g.Listings.ShortPage(&call.ctx, l.Range, l.PageSize)
 	}
-	bytes := listing.Bytes(&page.KeysPage)
+	bytes := page.Bytes()
 	o.Omitted = errors.Is(err, listing.ErrNotShort) || bytes > stream.PageBytes
 	if o.Omitted {
 		return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry/listing"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
@@ -32,12 +33,17 @@ func queryOf(tenant string, req *coordinatorpb.QueryKeysRequest) (*listing.Query
 		Tenant: strings.Clone(tenant), Prefix: strings.Clone(req.Prefix), Where: strings.Clone(req.Where),
 		OrderBy: convert.Each(req.OrderBy, strings.Clone), Reverse: req.Reverse, Scan: req.Scan,
 		Count: req.Count, Values: req.IncludeValues, Limit: req.Limit, Token: strings.Clone(req.PageToken),
+		GroupBy: convert.Each(req.CountBy, strings.Clone),
 	}, checkOwnFields(req.ProtoReflect())
 }
 
 func queryResponse(m *listing.Matches) *coordinatorpb.QueryKeysResponse {
 	return &coordinatorpb.QueryKeysResponse{
 		Keys: m.Keys, Values: valuesOf(&m.KeysPage), Metadata: metadataOf(&m.KeysPage), NextPageToken: m.NextToken,
-		Count: int64(m.Count), Index: m.Index, Visited: int64(m.Visited),
+		Count: int64(m.Count), Index: m.Index, Visited: int64(m.Visited), Groups: convert.Each(m.Groups, groupMessage),
 	}
+}
+
+func groupMessage(g coord.Group) *coordinatorpb.CountedGroup {
+	return &coordinatorpb.CountedGroup{Terms: []byte(g.Terms), Values: g.Values, Count: int64(g.Count)}
 }

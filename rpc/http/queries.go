@@ -25,10 +25,11 @@ type QueryFields struct {
 	Limit   int32           `json:"limit,omitempty" doc:"the most keys of this page, which may be shorter; default 100, or 10000 with count"`
 	Count   bool            `json:"count,omitempty" doc:"return only the number of keys; add up those of all pages"`
 	Scan    bool            `json:"scan,omitempty" doc:"read all keys of the prefix, instead of an index"`
+	CountBy fieldList       `json:"count_by,omitempty" doc:"with count: 1 to 3 fields, for whose values the page has groups"`
 }
 
 func (f *QueryFields) isZero() bool {
-	return f.Where == nil && f.OrderBy == nil && f.Limit == 0 && !f.Count && !f.Scan
+	return f.Where == nil && f.OrderBy == nil && f.Limit == 0 && !f.Count && !f.Scan && f.CountBy == nil
 }
 
 // fieldList is a list of strings, or a single one.
@@ -52,7 +53,7 @@ type query struct {
 func (q *query) of(tenant string) *listing.Query {
 	return &listing.Query{
 		Tenant: tenant, Prefix: q.Prefix, Where: string(q.Where), OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
-		Count: q.Count, Values: q.IncludeValues, Limit: q.Limit, Token: q.PageToken,
+		Count: q.Count, Values: q.IncludeValues, Limit: q.Limit, Token: q.PageToken, GroupBy: q.CountBy,
 	}
 }
 
@@ -60,7 +61,7 @@ func (q *query) of(tenant string) *listing.Query {
 type IndexDefinition struct {
 	Tenants string   `json:"tenants" doc:"a tenant's id, a pattern such as shop-*, or *"`
 	Prefix  string   `json:"prefix" doc:"such as order/ or user/*/order/"`
-	Fields  []string `json:"fields" nullable:"false" doc:"1 to 4, such as status, address.city or tags[]"`
+	Fields  []string `json:"fields" nullable:"false" doc:"1 to 4, such as status, address.city, tags[] or items[].sku"`
 	Unique  bool     `json:"unique,omitempty" doc:"writes cannot make duplicates; in a deletion, remove only this flag"`
 }
 
@@ -167,7 +168,16 @@ func matchesBody(m *listing.Matches) listOutputBody {
 	body.Count = &m.Count
 	body.Index = m.Index
 	body.Visited = &m.Visited
+	for _, g := range m.Groups {
+		body.Groups = append(body.Groups, countedGroup{[]byte(g.Terms), json.RawMessage(g.Values), g.Count})
+	}
 	return body
+}
+
+type countedGroup struct {
+	Terms  []byte          `json:"terms" doc:"add up the groups of all pages with equal terms; decoded, they sort like the values"`
+	Values json.RawMessage `json:"values" doc:"an array with a value for each field of count_by"`
+	Count  int             `json:"count"`
 }
 
 func (s *service) createIndex(ctx context.Context, in *indexInput, out *createIndexOutput) error {

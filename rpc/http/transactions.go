@@ -74,6 +74,8 @@ type transactOutputBody struct {
 	Matched     bool         `json:"matched" doc:"all comparisons held"`
 	Results     []stepResult `json:"results" nullable:"false" doc:"one for each step that has run"`
 	IsDuplicate bool         `json:"is_duplicate"`
+
+	FailedComparison *int32 `json:"failed_comparison,omitempty" doc:"the index of the first comparison that did not hold"`
 }
 
 type stepResult struct {
@@ -132,7 +134,10 @@ func transactBody(m *pb.TransactResponse) transactOutputBody {
 		value := StepValue{notNull(r.Value), r.ValueOmitted, r.Version, r.ExpiresAtMs, updatedAt(r.Version), r.Type}
 		results[i] = stepResult{r.Absent, value, entries, r.Deleted, r.LastKey, r.Sums}
 	}
-	return transactOutputBody{Success: true, Matched: m.Matched, Results: results, IsDuplicate: m.IsDuplicate}
+	return transactOutputBody{
+		Success: true, Matched: m.Matched, Results: results, IsDuplicate: m.IsDuplicate,
+		FailedComparison: m.FailedComparison,
+	}
 }
 
 // updatedAt returns the time of the write that has made a key's version, or 0 for any other text, such as the version

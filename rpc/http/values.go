@@ -255,6 +255,8 @@ type listOutputBody struct {
 	Count   *int   `json:"count,omitempty" doc:"of a query: the number of this page's keys"`
 	Index   string `json:"index,omitempty" doc:"of a query: the prefix and the fields of its index"`
 	Visited *int   `json:"visited,omitempty" doc:"of a query: how many entries or names this page has looked at"`
+
+	Groups []countedGroup `json:"groups,omitempty" doc:"with count_by: those of this page's keys"`
 }
 
 // list returns a page of keys.

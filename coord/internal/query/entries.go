@@ -112,6 +112,9 @@ func (s *indexScan) askOnce(
 	before := s.members.Visited()
 	responses, err = s.members.Page(ctx, req)
 	s.budget.visit(s.members.Visited() - before)
+	if len(s.plan.fixed) > 1 {
+		s.budget.receive(s.plan.fixedBytes()) // Each alternative repeats the terms of the other fixed fields.
+	}
 
 	// As with the names, the tenant pays for one copy of the bytes, however many replicas send them.
 	bytes := 0

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -36,7 +37,7 @@ func (s Indexes) Create(ctx context.Context, x coord.Index) error {
 			return nil, cluster.ErrRepeated
 		}
 		all := append(slices.Clip(t.Indexes), x)
-		return all, checkLimits(all)
+		return all, cmp.Or(checkFieldsVersion(t, x.Fields), checkLimits(all))
 	})
 }
 
@@ -77,11 +78,19 @@ func replaced(all []coord.Index, at int, x coord.Index) []coord.Index {
 var ErrFlagRemoved = fmt.Errorf("%w: the index or its flag -unique was deleted meanwhile; declare it again",
 	coord.ErrIndexNotFound)
 
-// CheckUniqueVersion fails with coord.ErrUpgradeUnfinished if an older coordinator could drop or ignore a flag.
-func CheckUniqueVersion(t *coord.Topology) error {
+// NeedVersion7 fails with coord.ErrUpgradeUnfinished if the cluster may have processes that lack some features.
+func NeedVersion7(t *coord.Topology, features string) error {
 	if t.Version > 0 && t.ClusterVersion() < coord.ClusterVersion7 {
-		return fmt.Errorf("%w: unique indexes need release 0.7.0 everywhere, and then: coordinator upgrade finish",
-			coord.ErrUpgradeUnfinished)
+		return fmt.Errorf("%w: %s need release 0.7.0 everywhere, and then: coordinator upgrade finish",
+			coord.ErrUpgradeUnfinished, features)
+	}
+	return nil
+}
+
+// checkFieldsVersion refuses the fields that a storage node of release 0.6.0 would index as null.
+func checkFieldsVersion(t *coord.Topology, fields []string) error {
+	if at := slices.IndexFunc(fields, term.IsInElements); at >= 0 {
+		return NeedVersion7(t, fmt.Sprintf("fields in arrays of objects, such as %q,", fields[at]))
 	}
 	return nil
 }
@@ -103,7 +112,7 @@ func (s Indexes) SetUnique(ctx context.Context, x coord.Index) (flaggedIn uint64
 		flagged := plain(x)
 		flagged.Unique = true
 		flagged.FlaggedIn = flaggedIn
-		return replaced(t.Indexes, at, flagged), CheckUniqueVersion(t)
+		return replaced(t.Indexes, at, flagged), NeedVersion7(t, "unique indexes")
 	})
 	return flaggedIn, err
 }

@@ -101,9 +101,10 @@ func (s *indexScan) keepPlace(c candidate) bool {
 	if c.state == unread {
 		return false
 	}
-	if len(c.value) > coord.ShortValueBytes {
+	if len(c.value)+c.groups.Bytes() > coord.ShortValueBytes {
 		// The values of all opaque keys together could fill the memory. Few of them reach the page, and are read again.
 		c.value = nil
+		c.groups = term.Groups{}
 		c.state = unread
 	}
 	s.placed[c.key] = c
@@ -134,9 +135,12 @@ var errTooManyOpaque = fmt.Errorf("%w: more than %d keys of the prefix are locke
 
 // errTooCrowded is the error of a query whose nodes have too many opaque keys, of which none is locked.
 func (s *indexScan) errTooCrowded() error {
+	advice := "shorten those"
+	if len(s.OrderBy) == 0 {
+		advice += ", or set scan"
+	}
 	return fmt.Errorf("%w: %s cannot serve this prefix, because %d or more of its keys have arrays of over %d "+
-		"elements; shorten those, or set scan",
-		coord.ErrIndexNotFound, s.index, coord.MaxOpaqueKeys, term.MaxElements)
+		"elements; %s", coord.ErrIndexNotFound, s.index, coord.MaxOpaqueKeys, term.MaxElements, advice)
 }
 
 const (

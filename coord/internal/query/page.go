@@ -36,8 +36,9 @@ type candidate struct {
 	name string // name is its place in the order (see coord.QueryCursor.Name).
 	key  string
 	coord.KeyMetadata
-	value []byte
-	state state
+	value  []byte
+	groups term.Groups // groups has those of a matching key, in a grouped count.
+	state  state
 }
 
 // state is what a page knows of a candidate.
@@ -60,6 +61,10 @@ type page struct {
 	bytes  int    // bytes is the size of the keys and values in the result.
 	last   string // last is the name of the last candidate in the result.
 
+	groupAt map[string]int // groupAt maps terms to their place in result.Groups.
+	// fault is why a matching key cannot be counted in groups. A part would look like the whole, so the page fails.
+	fault error
+
 	ends       time.Time // ends is when maxTime is over. It is zero during the first scan.
 	sizeToCome int       // sizeToCome is the size that is assumed of an unknown value.
 }
@@ -70,17 +75,21 @@ func (q *query) newPage(plan *plan) *page {
 	if plan != nil {
 		p.fields = append(p.fields, plan.free...)
 	}
+	if p.groups() {
+		p.fields = append(p.fields, q.GroupBy...)
+		p.groupAt = map[string]int{}
+	}
 	return p
 }
 
 func (p *page) room() int { return min(max(p.Limit, 1), coord.MaxScanPage) - p.result.Count }
 
-// filters reports whether a committed candidate can still be rejected by its value.
-func (p *page) filters() bool { return p.plan == nil || len(p.plan.rest) > 0 }
+// parses reports whether the page must look into the value of a committed candidate.
+func (p *page) parses() bool { return p.plan == nil || len(p.plan.rest) > 0 || p.groups() }
 
 func (p *page) returnsValues() bool { return p.Values && !p.Count }
 
-func (p *page) needsValues() bool { return p.filters() || p.returnsValues() }
+func (p *page) needsValues() bool { return p.parses() || p.returnsValues() }
 
 func (p *page) exhausted() bool { return p.budget.usedUp() || time.Now().After(p.ends) }
 
@@ -105,7 +114,7 @@ func (p *page) fill(ctx context.Context, next source) (coord.QueryPage, error) {
 		}
 
 		taken, err := p.take(ctx, s.candidates)
-		if err != nil {
+		if err = cmp.Or(p.fault, err); err != nil {
 			return coord.QueryPage{}, err
 		}
 		switch {
@@ -165,11 +174,11 @@ func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err
 
 // fits reports whether the page has room for a candidate. That spares the read of a value which is too large.
 func (p *page) fits(c *candidate) bool {
-	bytes := p.bytes + len(c.key)
+	bytes := p.bytes + len(c.key) + c.groups.Bytes()
 	if p.returnsValues() {
 		bytes += c.Size
 	}
-	return p.room() > 0 && (len(p.result.Keys) == 0 || bytes <= min(cmp.Or(p.MaxBytes, maxPageBytes), maxPageBytes))
+	return p.room() > 0 && (p.bytes == 0 || bytes <= min(cmp.Or(p.MaxBytes, maxPageBytes), maxPageBytes))
 }
 
 func (p *page) add(c *candidate) {
@@ -180,6 +189,7 @@ func (p *page) add(c *candidate) {
 		p.names = append(p.names, c.name)
 	}
 	if p.Count {
+		p.fault = cmp.Or(p.fault, p.countInGroups(&c.groups))
 		return
 	}
 	if p.Values {
@@ -193,7 +203,7 @@ func (p *page) add(c *candidate) {
 // trust decides a candidate whose metadata and value are those of a committed, live version.
 func (p *page) trust(c *candidate, value []byte) {
 	p.budget.receive(len(value))
-	if p.filters() && !p.matches(value) {
+	if p.parses() && !p.matches(value) {
 		c.state = rejected
 		return
 	}
@@ -202,6 +212,9 @@ func (p *page) trust(c *candidate, value []byte) {
 
 func (p *page) accept(c *candidate, value []byte) {
 	c.state = matching
+	if p.groups() {
+		p.fault = cmp.Or(p.fault, p.noteGroups(c))
+	}
 	if p.returnsValues() {
 		c.value = value
 		c.Size = len(value)

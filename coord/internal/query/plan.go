@@ -20,6 +20,13 @@ type plan struct {
 
 func (p *plan) fixedFields() int { return len(p.index.Fields) - len(p.free) }
 
+func (p *plan) fixedBytes() (bytes int) {
+	for _, terms := range p.fixed {
+		bytes += len(terms)
+	}
+	return bytes
+}
+
 func (p *plan) bounded() bool { return p.names != coord.Interval{} }
 
 func (p *plan) selectsNothing() bool {
@@ -39,7 +46,11 @@ func (q *query) plans(indexes []coord.Index) (plans []*plan, err error) {
 		if q.After != nil && q.After.Index != x.ID() {
 			continue // A cursor has a meaning only in its own index.
 		}
-		if p := newPlan(x, q.filter, q.OrderBy); p != nil {
+		orderBy := q.OrderBy
+		if q.countsAll() {
+			orderBy = x.Fields // Without [], every JSON object has exactly one entry.
+		}
+		if p := newPlan(x, q.filter, orderBy); p != nil {
 			plans = append(plans, p)
 		}
 	}
@@ -49,6 +60,9 @@ func (q *query) plans(indexes []coord.Index) (plans []*plan, err error) {
 	slices.SortStableFunc(plans, func(a, b *plan) int { return b.fixedFields() - a.fixedFields() })
 	return plans, nil
 }
+
+// countsAll reports whether the query counts all JSON objects of its prefix, in any order.
+func (q *query) countsAll() bool { return q.Count && len(q.filter) == 0 && len(q.OrderBy) == 0 }
 
 // newPlan returns the plan for an index, or nil if the index does not fit.
 func newPlan(x *coord.Index, filter term.Filter, orderBy []string) *plan {
@@ -126,18 +140,30 @@ func (q *query) missingIndex() error {
 			coord.ErrIndexNotFound)
 	}
 	x := coord.Index{Tenants: coord.TenantPattern(q.Tenant), Prefix: q.Prefix, Fields: q.wantedFields()}
-	if len(x.Fields) == 0 {
-		return fmt.Errorf("%w: an index needs order_by, or a condition with =, in or a bound, "+
-			"and = or in on a field with []; add one, or set scan to read all keys of the prefix",
-			coord.ErrIndexNotFound)
+	const scan = "set scan to read all keys of the prefix"
+	const conditions = "a condition with =, in or a bound, and = or in on a field with []"
+
+	// A command ends its message, so that it can be copied. A count takes no order, and an order allows no scan.
+	var advice string
+	switch {
+	case q.countsAll():
+		advice = "a count without conditions needs some index without [] on exactly this prefix; " + scan
+	case len(x.Fields) == 0 && q.Count:
+		advice = "an index needs " + conditions + "; add one, or " + scan
+	case len(x.Fields) == 0:
+		advice = "an index needs order_by, or " + conditions + "; add one, or " + scan
+	case term.CheckIndex(&x) != nil:
+		advice = "no index can have this prefix; leave out any order_by, and " + scan
+	case len(q.OrderBy) > 0:
+		advice = "none has exactly this prefix and fitting fields; " + creation(&x)
+	default:
+		advice = "none has exactly this prefix and fitting fields; " + scan + ", or " + creation(&x)
 	}
-	otherwise := "set scan to read all keys of the prefix, or "
-	if len(q.OrderBy) > 0 {
-		otherwise = ""
-	}
-	return fmt.Errorf("%w: none has exactly this prefix and fitting fields; %screate one "+
-		"(a * can stand for all tenants, and for a part of the prefix): %s",
-		coord.ErrIndexNotFound, otherwise, x.Command("create"))
+	return fmt.Errorf("%w: %s", coord.ErrIndexNotFound, advice)
+}
+
+func creation(x *coord.Index) string {
+	return "create one (a * can stand for all tenants, and for a part of the prefix): " + x.Command("create")
 }
 
 // wantedFields returns the fields of an index that would fit: the equalities, and then the order or else a range.

@@ -19,6 +19,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -64,6 +65,7 @@ func (q *query) execute(ctx context.Context) (coord.QueryPage, error) {
 
 	q.budget = newBudget(&q.QueryRequest)
 	page, err := q.run(guard.Pinned(ctx))
+	sortGroups(page.Groups)
 	page.Index = q.index
 	page.Cost = q.budget.cost
 	q.Visits.Add(uint64(page.Cost.Visited))
@@ -89,8 +91,11 @@ type query struct {
 // parse checks the request.
 func (q *query) parse() (err error) {
 	q.filter, err = term.ParseFilter(q.Where)
-	if err = cmp.Or(err, term.CheckOrder(q.OrderBy)); err != nil {
+	if err = cmp.Or(err, term.CheckOrder(q.OrderBy), term.CheckGroups(q.GroupBy)); err != nil {
 		return err
+	}
+	if len(q.GroupBy) > 0 && !q.Count {
+		return fmt.Errorf("%w: count_by is set, want count too", coord.ErrInvalidRequest)
 	}
 	if q.Scan && len(q.OrderBy) > 0 {
 		return fmt.Errorf("%w: scan and order_by are both set, but only an index can order a result: "+
@@ -102,12 +107,25 @@ func (q *query) parse() (err error) {
 			"want one such as order/ or user/7/order/", coord.ErrInvalidRequest)
 	}
 
+	if err := q.checkVersion(); err != nil {
+		return err
+	}
+
 	q.hash = q.fingerprint()
 	if q.After != nil && q.After.Query != q.hash {
 		return fmt.Errorf("%w: the page token is from another query, "+
 			"want the same tenant, prefix, where, order_by, reverse and scan", coord.ErrInvalidRequest)
 	}
 	return nil
+}
+
+// checkVersion refuses what a storage node or a coordinator of release 0.6.0 could not serve.
+func (q *query) checkVersion() error {
+	t := &q.Cluster.View().Topology
+	if slices.ContainsFunc(q.filter, func(c term.Condition) bool { return len(c.Terms) > coord.MaxAlternativesBefore7 }) {
+		return NeedVersion7(t, fmt.Sprintf("over %d values for in", coord.MaxAlternativesBefore7))
+	}
+	return checkFieldsVersion(t, slices.Concat(q.filter.Fields(), q.GroupBy))
 }
 
 // fingerprint hashes what selects and orders the keys, however the conditions were spelled. It only catches mistakes:
@@ -140,6 +158,12 @@ func (q *query) order() coord.Order {
 }
 
 func (q *query) run(ctx context.Context) (coord.QueryPage, error) {
+	// Each page parses the conditions again. Long ones must still leave it a budget with which it can advance.
+	q.budget.receive(len(q.Where))
+	if err := q.budget.renew(ctx, 0); err != nil {
+		return coord.QueryPage{}, err
+	}
+
 	if q.Scan {
 		p := q.newPage(nil)
 		return p.fill(ctx, p.listNames)

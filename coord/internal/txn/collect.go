@@ -258,6 +258,7 @@ func (b *batch) observeLock(k *key, found *coord.State) (usable bool) {
 		return true
 	}
 
+	k.noteBusy()
 	if lock != nil {
 		k.blocker = lock.Since
 		b.m.Follow(b.tenant, k.name, lock.ID) // The owner may have died, and would then never unlock the key.
@@ -269,6 +270,13 @@ func (b *batch) observeLock(k *key, found *coord.State) (usable bool) {
 		k.blocker = found.Priority.Since
 	}
 	return false
+}
+
+// noteBusy tells the key's users that another request holds the key, or has changed it.
+func (k *key) noteBusy() {
+	for _, tx := range k.users {
+		tx.noteBusy(k.name)
+	}
 }
 
 // owns reports whether a lock, which may be nil, belongs to the current attempt.
@@ -374,6 +382,7 @@ func (b *batch) takeChecked(f *finding) {
 	usable := b.observeLock(k, &f.state)
 	switch {
 	case !unchanged || !usable:
+		k.noteBusy()
 		k.collected = false
 	case k.state.Exists && !f.state.Exists:
 		k.state.Exists = false

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -43,6 +44,8 @@ type member struct {
 	slow       bool   // slow is set if the last run of the function took longer than maxDecideTime.
 	postponed  bool   // postponed is set once a batch has gone on without the member.
 
+	busyKey atomic.Pointer[string] // busyKey is the last argument of noteBusy, or nil.
+
 	// mutex guards the fields below, and is held while a function of the request runs. It is a channel, because
 	// virtual time (testing/synctest) stands still while a goroutine waits for a sync.Mutex.
 	mutex      chan struct{}
@@ -68,8 +71,6 @@ func (s *keySet) put(name string, written bool) {
 }
 
 var (
-	errDelayed = fmt.Errorf("%w: other requests have held the keys of the transaction until its deadline",
-		coord.ErrContention)
 	errTooLate = fmt.Errorf("%w: too little time was left for the commit", coord.ErrDeadlineExceeded)
 	errSilent  = fmt.Errorf("%w: the replicas of the transaction did not respond within the write timeout",
 		coord.ErrNoQuorum)
@@ -255,7 +256,7 @@ func (tx *member) abandonError(ctx context.Context) error {
 	case tx.committing: // The batch's commit goes on without the client.
 		return fmt.Errorf("%w: %w", errCommitInDoubt, err)
 	case tx.delayed && expired:
-		return errDelayed
+		return tx.errDelayed()
 	default:
 		return err
 	}
@@ -268,12 +269,30 @@ func (tx *member) checkTimeLeft(need time.Duration) error {
 	case tx.committing:
 		return nil // It is too late to give up without effect.
 	case tx.delayed && left <= max(need, tx.margin):
-		return errDelayed
+		return tx.errDelayed()
 	case need > 0 && left <= need:
 		return tx.timedOut(errTooLate)
 	default:
 		return nil
 	}
+}
+
+// noteBusy remembers one of the member's keys that another request holds or awaits. The client may read such a key,
+// because its transaction does. Any goroutine may call noteBusy.
+func (tx *member) noteBusy(name string) {
+	if !coord.IsInternalKey(name) {
+		tx.busyKey.Store(&name)
+	}
+}
+
+// errDelayed returns the error of a member that other requests have delayed for too long.
+func (tx *member) errDelayed() error {
+	keys := "its keys"
+	if name := tx.busyKey.Load(); name != nil {
+		keys = fmt.Sprintf("the key %q", *name)
+	}
+	return fmt.Errorf("%w: the transaction cannot end before its deadline, because other requests hold %s",
+		coord.ErrContention, keys)
 }
 
 // timedOut returns the error that the client gets instead of err. Only the client's own deadline is reported as

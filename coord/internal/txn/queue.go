@@ -155,6 +155,7 @@ func (q *queue) reportConflicts(tx *member) {
 			blocked = blocked || b.footprint.keys.blocks(name, write)
 		}
 		if blocked {
+			tx.noteBusy(name)
 			q.m.options.Conflict(q.tenant, name, false)
 		}
 	}
@@ -189,8 +190,7 @@ func (q *queue) add(tx *member) error {
 	if conflicts {
 		batchesAhead := len(q.waiting)/maxMembers + 1
 		if time.Until(tx.Deadline) < time.Duration(batchesAhead)*q.took {
-			return fmt.Errorf("%w: the transaction would have to wait for others beyond its deadline",
-				coord.ErrContention)
+			return tx.errDelayed() // It would have to wait beyond its deadline.
 		}
 	} else {
 		q.startSoon() // The running batches may be stuck, and the member needs none of their keys.

@@ -284,6 +284,9 @@ func (b *batch) handleObstacle(d *decision, result *protocol.MultiKeyResult) err
 	r := &b.rounds
 	r.above = result.Above
 	busy := b.key(result.BusyKey)
+	if busy != nil {
+		busy.noteBusy()
+	}
 	shared := busy != nil && !busy.writable
 	if result.Obstacle == coord.PathContention && !shared && b.queuesForRounds() {
 		return b.phase("wait", func() error { return b.awaitTurn(busy) })

@@ -104,7 +104,7 @@ func (d *declaration) begin(ctx context.Context, req *coord.UniqueRequest) error
 	}
 
 	// Without this test, a cluster that cannot have the flag yet would be left with the plain index.
-	if err := query.CheckUniqueVersion(&d.Enforcer.Cluster.View().Topology); err != nil {
+	if err := query.NeedVersion7(&d.Enforcer.Cluster.View().Topology, "unique indexes"); err != nil {
 		return err
 	}
 	return d.Indexes.Create(ctx, d.index)

@@ -16,6 +16,7 @@ type Query struct {
 	Tenant, Prefix string
 	Where          string
 	OrderBy        []string
+	GroupBy        []string
 	Reverse, Scan  bool
 	Count, Values  bool
 	Limit          int32  // Limit is the most keys of this page, or 0 for the default.
@@ -27,8 +28,18 @@ type Matches struct {
 	coord.KeysPage
 	NextToken string // NextToken is empty at the end.
 	Count     int
+	Groups    []coord.Group
 	Index     string // Index names the index that has served the page, and is empty after a scan.
 	Visited   int
+}
+
+// Bytes returns the size of the page's names, values and groups.
+func (m *Matches) Bytes() int {
+	bytes := Bytes(&m.KeysPage)
+	for i := range m.Groups {
+		bytes += m.Groups[i].Bytes()
+	}
+	return bytes
 }
 
 // Matches returns a page of a query.
@@ -71,7 +82,8 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 		return Matches{}, err
 	}
 
-	m := Matches{NextToken: pagetoken.ForQuery(page.Next), Count: page.Count, Visited: page.Cost.Visited}
+	m := Matches{NextToken: pagetoken.ForQuery(page.Next), Count: page.Count, Groups: page.Groups}
+	m.Visited = page.Cost.Visited
 	m.KeysPage = coord.KeysPage{
 		Ordered: true, Keys: page.Keys, Values: page.Values, Metadata: page.Metadata,
 		Types: make([]coord.ValueType, len(page.Keys)), // Only strings match.
@@ -99,7 +111,7 @@ func (q *Query) check(maxKeys int) (request coord.QueryRequest, err error) {
 	}
 	request = coord.QueryRequest{
 		Tenant: q.Tenant, Prefix: q.Prefix, Where: q.Where, OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
-		Count: q.Count, Values: q.Values, Limit: min(cmp.Or(int(q.Limit), usual), maxKeys),
+		Count: q.Count, GroupBy: q.GroupBy, Values: q.Values, Limit: min(cmp.Or(int(q.Limit), usual), maxKeys),
 	}
 	request.After, err = pagetoken.ParseQuery(q.Token)
 	return request, err

@@ -105,7 +105,8 @@ func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, erro
 	x := &execution{view: view, keys: coord.NewDraft(view, &p.Budget)}
 	response := &pb.TransactResponse{Success: true, Matched: true}
 	steps := p.then
-	if slices.ContainsFunc(p.compare, func(holds comparison) bool { return !holds(x) }) {
+	if failed := slices.IndexFunc(p.compare, func(holds comparison) bool { return !holds(x) }); failed >= 0 {
+		response.FailedComparison = new(int32(failed))
 		steps = p.otherwise
 		response.Matched = false
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -17,7 +18,7 @@ import (
 )
 
 // maxNewGaps limits the gaps that one reader adds, because commits wait meanwhile.
-const maxNewGaps = 2 * coord.MaxAlternatives
+const maxNewGaps = 64
 
 // Reader serves one request. It sees the opaque keys and the entries of one instant, so that no key slips through.
 type Reader struct {
@@ -82,34 +83,50 @@ func (r *Reader) Entries(visit func(entry coord.Position, head []byte) (more boo
 	if err != nil {
 		return err
 	}
-	for {
-		var first *walk
-		for _, w := range walks {
-			if w.err != nil {
-				return w.err
-			}
-			if w.valid && (first == nil || w.precedes(first)) {
-				first = w
-			}
+	var queue mergeQueue
+	for _, w := range walks {
+		if err := queue.advance(w); err != nil {
+			return err
 		}
-		if first == nil {
-			return nil
-		}
+	}
 
-		entry, head := first.row()
+	for len(queue) > 0 {
+		entry, head := queue.first().row()
 		if more, err := visit(entry, head); err != nil || !more {
 			return err
 		}
 		// A key whose array has several of the alternatives has the same name in each of their walks.
-		for _, w := range walks {
-			if w.valid && string(w.name()) == entry.Key {
-				w.next()
+		for len(queue) > 0 && string(queue.first().name()) == entry.Key {
+			if err := queue.advance(queue.pop()); err != nil {
+				return err
 			}
 		}
 	}
+	return nil
 }
 
-// beginWalks returns a walk for each alternative, at its first entry.
+// mergeQueue has the walks that are at a row, sorted so that the next row is that of the last walk.
+type mergeQueue []*walk
+
+func (q mergeQueue) first() *walk { return q[len(q)-1] }
+
+func (q *mergeQueue) pop() *walk {
+	w := q.first()
+	*q = (*q)[:len(*q)-1]
+	return w
+}
+
+// advance moves a walk to its next row, and queues it if there is one.
+func (q *mergeQueue) advance(w *walk) error {
+	w.next()
+	if w.valid {
+		at := sort.Search(len(*q), func(i int) bool { return (*q)[i].precedes(w) })
+		*q = slices.Insert(*q, at, w)
+	}
+	return w.err
+}
+
+// beginWalks returns a walk for each alternative, before its first entry.
 func (r *Reader) beginWalks() (walks []*walk, err error) {
 	req := r.req
 	reverse := req.Order == coord.ByNameReversed
@@ -131,9 +148,7 @@ func (r *Reader) beginWalks() (walks []*walk, err error) {
 		if fixed == "" {
 			names.Low = max(names.Low, term.All().Low) // The rows of opaque keys lie below.
 		}
-		w := r.newWalk(r.iterators[i], fixed, names, reverse)
-		w.next()
-		walks = append(walks, w)
+		walks = append(walks, r.newWalk(r.iterators[i], fixed, names, reverse))
 	}
 	return walks, nil
 }
