@@ -164,6 +164,9 @@ func TestFilterMatches(t *testing.T) {
 		{`{"a.b":1,"a":{"!=":null}}`, []string{`{"a":{"b":1}}`}, []string{`{"ab":{"b":1},"a":1}`}},
 		{`{"a[]":{">":2,"<":2}}`, []string{`{"a":[1, 3]}`}, []string{`{"a":[2]}`, `{"a":[[1,3]]}`}},
 		{`{"a[]":{"!=":1}}`, []string{`{"a":[]}`, `{"a":1}`, `{}`}, []string{`{"a":[2,1]}`}},
+		{`{"a[].b.c":1}`, []string{`{"a":[2,{"b":{"c":1}}]}`}, []string{`{"a":{"b":{"c":1}}}`, `{"a":[{"c":1}]}`}},
+		{`{"a[].b":1,"a[].c":2}`, []string{`{"a":[{"b":1},{"c":2}]}`}, []string{`{"a":[{"b":1,"b":2,"c":2}]}`}},
+		{`{"a[].b":null}`, []string{`{"a":[{}]}`, `{"a":[1]}`}, []string{`{"a":[]}`, `{}`, `{"a":[{"b":0}]}`}},
 		{`{"a[]":null}`, []string{`{"a":[null]}`}, []string{`{"a":[]}`, `{}`}},
 		{`{"a":"` + long + `"}`, []string{`{"a":"` + long + `"}`}, []string{`{"a":"` + long + `b"}`}},
 		{`{"a":{"starts_with":"a"}}`, []string{`{"a":"a"}`, `{"a":"` + long + `"}`}, []string{`{"a":"A"}`}},
@@ -209,7 +212,11 @@ func TestFilterRefusesWhatCouldBeMisread(t *testing.T) {
 		{`{"a":{"<":"2026-05-01T12:00:00"}}`, "without a zone"},
 		{`{"a":{"<":"2026-05-01T12:00"}}`, "without a zone"},
 		{`{"a":{"<":"2026-05-01T12:00:00+0200"}}`, "RFC 3339"},
-		{`{"a[].b":1}`, "malformed"},
+		{`{"a[].b[]":1}`, "malformed"},
+		{`{"a[].b[].c":1}`, "malformed"},
+		{`{"a[]b":1}`, "malformed"},
+		{`{"a[].":1}`, "malformed"},
+		{`{"[].b":1}`, "malformed"},
 		{`{"":1}`, "malformed"},
 		{many + "}", "more than 16 fields"},
 	} {
@@ -260,5 +267,35 @@ func TestLongArraysAreCrowded(t *testing.T) {
 	}
 	if !entries("k", MaxElements+1).Crowded || !entries(strings.Repeat("k", 1000), MaxElements).Crowded {
 		t.Error("a key with too many entries, or too large ones, is not crowded")
+	}
+}
+
+func TestEachObjectCountsTowardsTheElements(t *testing.T) {
+	crowded := func(objects int) bool {
+		value := `{"a":[` + strings.Repeat(`{"b":1},`, objects-1) + `{}]}`
+		return new(Document).EntriesIn([]*coord.Index{{Fields: []string{"a[].b"}}}, "k", []byte(value))[0].Crowded
+	}
+	if crowded(MaxElements) || !crowded(MaxElements+1) {
+		t.Errorf("want a key crowded above %d objects", MaxElements)
+	}
+}
+
+func TestOrdersAndUniqueIndexesRefuseFieldsInArrays(t *testing.T) {
+	fields := []string{"items[].sku"}
+	wantRefusal(t, fields, CheckOrder(fields), "several values for one key")
+	wantRefusal(t, fields, CheckUnique(&coord.Index{Tenants: "*", Fields: fields}), "several values for one key")
+}
+
+func TestJoinedTermsCanBeSplit(t *testing.T) {
+	values := []string{
+		`null`, `false`, `true`, `0`, `1`, `-1`, `1e-999`, `-1e-744`, `""`, `"\u0000\u0001"`, `[]`,
+		`"` + strings.Repeat("a", 300) + `"`,
+	}
+	var terms []string
+	for _, value := range values {
+		terms = append(terms, string(appendTerm(nil, []byte(value))))
+	}
+	if got := split(strings.Join(terms, "")); !slices.Equal(got, terms) {
+		t.Errorf("%q are split into %q", terms, got)
 	}
 }

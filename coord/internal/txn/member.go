@@ -285,14 +285,18 @@ func (tx *member) noteBusy(name string) {
 	}
 }
 
+// busy names what the member has last waited for.
+func (tx *member) busy() string {
+	if name := tx.busyKey.Load(); name != nil {
+		return fmt.Sprintf("the key %q", *name)
+	}
+	return "the keys"
+}
+
 // errDelayed returns the error of a member that other requests have delayed for too long.
 func (tx *member) errDelayed() error {
-	keys := "its keys"
-	if name := tx.busyKey.Load(); name != nil {
-		keys = fmt.Sprintf("the key %q", *name)
-	}
-	return fmt.Errorf("%w: the transaction cannot end before its deadline, because other requests hold %s",
-		coord.ErrContention, keys)
+	return fmt.Errorf("%w: other requests have held %s of the transaction until its deadline",
+		coord.ErrContention, tx.busy())
 }
 
 // timedOut returns the error that the client gets instead of err. Only the client's own deadline is reported as

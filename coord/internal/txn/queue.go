@@ -190,7 +190,8 @@ func (q *queue) add(tx *member) error {
 	if conflicts {
 		batchesAhead := len(q.waiting)/maxMembers + 1
 		if time.Until(tx.Deadline) < time.Duration(batchesAhead)*q.took {
-			return tx.errDelayed() // It would have to wait beyond its deadline.
+			return fmt.Errorf("%w: the transaction would have to wait for %s beyond its deadline",
+				coord.ErrContention, tx.busy())
 		}
 	} else {
 		q.startSoon() // The running batches may be stuck, and the member needs none of their keys.

@@ -269,6 +269,7 @@ func (c *Cluster) Query(req coord.QueryRequest) (all coord.QueryPage, _ error) {
 			all.Values = append(all.Values, v)
 		}
 		all.Keys = append(all.Keys, page.Keys...)
+		all.Groups = append(all.Groups, page.Groups...)
 		all.Count += page.Count
 		all.Index = page.Index
 		all.Cost.Visited += page.Cost.Visited

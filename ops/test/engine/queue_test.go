@@ -30,6 +30,7 @@ var queueScenarios = []scenario{
 			w.expectFailure("the transfer", err, coord.ErrContention, coord.NotApplied)
 			expect(w, fmt.Sprintf("%q is a rejection", err), strings.Contains(fmt.Sprint(err), "would have to wait"),
 				true)
+			expect(w, fmt.Sprintf("%q names a key", err), strings.Contains(fmt.Sprint(err), `the key "`), true)
 		}))()
 	}},
 	{"many transactions on different keys share commits", nil, func(w *world) {

@@ -4,7 +4,9 @@ package differential
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
@@ -75,20 +78,30 @@ func (s jsonSource) array(length int, element func() string) string {
 	return "[" + strings.Join(elements, ",") + "]"
 }
 
+// item returns an element of an array of objects, which may lack its field, or be no object.
+func (s jsonSource) item() string {
+	if s.IntN(8) == 0 {
+		return s.value()
+	}
+	return fmt.Sprintf(`{"n": 1, "sku": %s}`, s.value())
+}
+
 // document returns a JSON value whose fields may be missing, repeated, or of an unexpected type.
 func (s jsonSource) document() string {
 	if s.IntN(30) == 0 {
 		return s.oneOf(`1 null "a" [{"a":1}]`)
 	}
 	members := []string{fmt.Sprintf("%q: %s", timeField, s.scalar(timeField))}
-	for range 8 {
-		name := s.oneOf("a b inner tags")
+	for range 10 {
+		name := s.oneOf("a b inner tags items")
 		value := s.value()
 		switch usual := s.IntN(8) > 0; {
 		case usual && name == "inner":
 			value = fmt.Sprintf(`{"b": %s, "a": %s}`, s.value(), value)
 		case usual && name == "tags":
 			value = s.array(s.IntN(6), s.value)
+		case usual && name == "items":
+			value = s.array(s.IntN(6), s.item)
 		}
 		members = append(members, fmt.Sprintf("%q: %s", name, value))
 	}
@@ -99,6 +112,7 @@ func (s jsonSource) document() string {
 type jsonQuery struct {
 	request coord.QueryRequest
 	sql     string
+	where   string // where is the condition in sql.
 }
 
 // query returns a query that an index with the fields can serve.
@@ -118,14 +132,14 @@ func (s jsonSource) query(fields []string) jsonQuery {
 	}
 
 	// An array must be fixed, and only one fixed field may have alternatives.
-	fixed := max(s.IntN(len(fields)+1), slices.Index(fields, "tags[]")+1)
+	fixed := max(s.IntN(len(fields)+1), slices.IndexFunc(fields, term.IsArray)+1)
 	operator := s.oneOf("= in in")
 	for _, field := range fields[:fixed] {
 		add(field, operator)
 		operator = "="
 	}
 	for range s.IntN(3) {
-		candidates := "a b inner.a tags[] " + timeField
+		candidates := "a b inner.a tags[] items[].sku " + timeField
 		if fixed < len(fields) && s.IntN(2) == 0 {
 			candidates = fields[fixed]
 		}
@@ -137,14 +151,41 @@ func (s jsonSource) query(fields []string) jsonQuery {
 		Prefix: "doc/", Where: string(text), OrderBy: fields[fixed:],
 		Reverse: s.IntN(2) == 0, Values: s.IntN(2) == 0, Limit: 2 << s.IntN(7),
 	}
-	sql := "SELECT key FROM documents WHERE " + strings.Join(conditions, " AND ") + " ORDER BY " + sqlOrder(request)
-	return jsonQuery{request, sql}
+	all := strings.Join(conditions, " AND ")
+	return jsonQuery{request, "SELECT key FROM documents WHERE " + all + " ORDER BY " + sqlOrder(request), all}
 }
+
+// grouped returns a count of a query's keys by some fields. Its SQL has a row for each group, in order. The row has the
+// count, or says that a value cannot be a group.
+func grouped(q jsonQuery, fields []string) jsonQuery {
+	var tables, terms, containers []string
+	for i, field := range fields {
+		column := fmt.Sprint("v", i)
+		tables = append(tables, fmt.Sprintf("LATERAL %s AS t%d(%s)", sqlValues(field), i, column))
+		terms = append(terms, sqlTerm(field, column))
+		containers = append(containers, fmt.Sprintf("jsonb_typeof(%s) IN ('array', 'object')", column))
+	}
+	q.request.Count = true
+	q.request.GroupBy = fields
+	q.sql = fmt.Sprintf(
+		"SELECT CASE WHEN bool_or(%s) THEN '%s' ELSE count(DISTINCT key)::text END FROM documents, %s "+
+			"WHERE %s GROUP BY %s ORDER BY %[5]s",
+		strings.Join(containers, " OR "), noGroup, strings.Join(tables, ", "), q.where, strings.Join(terms, ", "))
+	return q
+}
+
+const noGroup = "no group"
 
 func (s jsonSource) operand(field, operator string) string {
 	switch operator {
 	case "in":
-		return s.array(s.IntN(12), func() string { return s.scalar(field) })
+		values := s.array(s.IntN(12), func() string { return s.scalar(field) })
+		if field != timeField && s.IntN(4) == 0 { // Most of these numbers are in no document.
+			number := func() string { return fmt.Sprint(s.IntN(2000) - 1000) }
+			values = s.array(coord.MaxAlternatives-12, number) + "," + values
+			values = strings.NewReplacer("],[]", "]", "],[", ",").Replace(values)
+		}
+		return values
 	case "starts_with":
 		return s.oneOf(jsonTexts)
 	}
@@ -164,14 +205,24 @@ func sqlTerm(field, value string) string {
 	return fmt.Sprintf("term_of(%s)", value)
 }
 
+// sqlValues returns a table with the value of a field, or with that of each element.
+func sqlValues(field string) string {
+	array, inner, isArray := strings.Cut(field, "[]")
+	if !isArray {
+		return fmt.Sprintf("(SELECT %s)", sqlField(field))
+	}
+	elements := fmt.Sprintf("jsonb_path_query(%s, 'strict $[*]', silent => true)", sqlField(array))
+	if inner == "" {
+		return elements
+	}
+	return fmt.Sprintf("(SELECT coalesce(e -> '%s', 'null') FROM %s AS es(e))", inner[1:], elements)
+}
+
 func sqlCondition(field, operator, operand string) string {
 	if operator == "!=" {
 		return "NOT " + sqlCondition(field, "=", operand)
 	}
-	values := fmt.Sprintf("(SELECT %s)", sqlField(field))
-	if array, ok := strings.CutSuffix(field, "[]"); ok {
-		values = fmt.Sprintf("jsonb_path_query(%s, 'strict $[*]', silent => true)", sqlField(array))
-	}
+	values := sqlValues(field)
 	operands := "[" + operand + "]"
 	if operator == "in" {
 		operands = operand
@@ -223,7 +274,7 @@ func TestQueriesAgreeWithPostgres(t *testing.T) {
 	t.Parallel()
 	indexes := [][]string{
 		{"a"}, {"inner.a"}, {timeField}, {"tags[]"}, {"a", "b"}, {"b", timeField}, {"tags[]", "inner.a"},
-		{timeField, "tags[]", "a"}, {timeField, "b", "inner.a", "a"},
+		{timeField, "tags[]", "a"}, {timeField, "b", "inner.a", "a"}, {"items[].sku"}, {"items[].sku", "a"},
 	}
 	source := jsonSource{rand.New(rand.NewPCG(1, 0))}
 	writes := make([][2]string, 400)
@@ -235,7 +286,14 @@ func TestQueriesAgreeWithPostgres(t *testing.T) {
 		queries[i] = source.query(indexes[i%len(indexes)])
 	}
 
-	answers := askPostgres(t, writes, queries)
+	groupings := [][]string{{timeField}, {"a"}, {"inner.a", timeField}, {"tags[]"}, {"items[].sku", timeField}}
+	counts := make([]jsonQuery, len(queries)/2)
+	for i := range counts {
+		counts[i] = grouped(queries[i], groupings[i%len(groupings)])
+	}
+
+	answers := askPostgres(t, writes, slices.Concat(queries, counts))
+	answers, groups := answers[:len(queries)], answers[len(queries):]
 	telling := slices.DeleteFunc(slices.Clone(answers), func(keys []string) bool { return len(keys) < 2 })
 	if len(telling) < len(queries)/2 {
 		t.Errorf("only %d of %d queries find several keys, want half of them", len(telling), len(queries))
@@ -258,7 +316,17 @@ func TestQueriesAgreeWithPostgres(t *testing.T) {
 			scan.Scan = true
 			scan.OrderBy = nil
 			expectAnswer(c, q, answers[i])
-			expectAnswer(c, jsonQuery{scan, q.sql}, answers[i])
+			expectAnswer(c, jsonQuery{request: scan, sql: q.sql}, answers[i])
+			if len(q.request.OrderBy) > 0 {
+				expectOffset(c, q, 1+source.IntN(len(answers[i])+2), answers[i])
+			}
+		}
+		compared := 0
+		for i, q := range counts {
+			compared += expectGroups(c, q, groups[i])
+		}
+		if compared < len(counts) {
+			c.Errorf("only %d groups are compared, want one for each count", compared)
 		}
 	})
 }
@@ -272,4 +340,49 @@ func expectAnswer(c *cluster.Cluster, q jsonQuery, want []string) {
 	if !slices.Equal(got, want) {
 		c.Fatalf("%+v finds\n%q, but\n%s finds\n%q", q.request, got, q.sql, want)
 	}
+}
+
+// expectOffset skips some keys by pages of a count, as the clients do.
+func expectOffset(c *cluster.Cluster, q jsonQuery, offset int, all []string) {
+	count := q.request
+	count.Tenant = cluster.Tenant
+	count.Count = true
+	for left := offset; left > 0; {
+		count.Limit = min(left, q.request.Limit)
+		page, err := c.Engine().Queries.Query(c.Context(), count)
+		c.Must(err)
+		left -= page.Count
+		count.After = page.Next
+		if page.Next == nil {
+			if offset < len(all) {
+				c.Fatalf("%+v ends before the offset %d of %d keys", count, offset, len(all))
+			}
+			return
+		}
+	}
+	q.request.After = count.After
+	expectAnswer(c, q, all[min(offset, len(all)):])
+}
+
+// expectGroups merges the groups of all pages as the clients do, and returns their number.
+func expectGroups(c *cluster.Cluster, q jsonQuery, want []string) int {
+	q.request.Tenant = cluster.Tenant
+	pages, err := c.Query(q.request)
+	if slices.Contains(want, noGroup) && errors.Is(err, coord.ErrInvalidRequest) {
+		return 0
+	}
+	c.Must(err)
+
+	counts := map[string]int{}
+	for _, g := range pages.Groups {
+		counts[g.Terms] += g.Count
+	}
+	var got []string
+	for _, terms := range slices.Sorted(maps.Keys(counts)) {
+		got = append(got, fmt.Sprint(counts[terms]))
+	}
+	if !slices.Equal(got, want) {
+		c.Fatalf("%+v counts\n%q, but\n%s counts\n%q", q.request, got, q.sql, want)
+	}
+	return len(got)
 }

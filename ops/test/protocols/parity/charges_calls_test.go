@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,6 +30,7 @@ type chargedCall struct {
 func chargedCalls() []chargedCall {
 	const tenant = cluster.Tenant
 	everything := &pb.KeyRange{Prefix: "d/", Limit: 100}
+	longIn := `{"tags[]":{"in":[` + strings.Join(numbered("", coord.MaxAlternatives), ",") + `]}}`
 	query := func(form string, r *pb.QueryKeysRequest) chargedCall {
 		r.TenantId = tenant
 		r.Prefix = "d/"
@@ -139,6 +141,8 @@ func chargedCalls() []chargedCall {
 		query("one value", &pb.QueryKeysRequest{Where: `{"tags[]":1}`, IncludeValues: true, Limit: 1}),
 		query("count", &pb.QueryKeysRequest{Where: `{"tags[]":1}`, Count: true}),
 		query("alternatives", &pb.QueryKeysRequest{Where: `{"tags[]":{"in":[1,2,3,4,5,6,7,8]}}`, Count: true}),
+		query("256 alternatives", &pb.QueryKeysRequest{Where: longIn, Limit: 1}),
+		query("groups", &pb.QueryKeysRequest{Where: `{"tags[]":1}`, Count: true, CountBy: []string{"tags[]", "n"}}),
 		query("filter", &pb.QueryKeysRequest{Where: `{"tags[]":1,"other":1}`}),
 		query("scan", &pb.QueryKeysRequest{Where: `{"other":1}`, Scan: true}),
 

@@ -31,6 +31,13 @@ type listedPage struct {
 
 	Count, Visited int64
 	Index          string
+	Groups         []listedGroup
+}
+
+type listedGroup struct {
+	Terms  []byte
+	Values json.RawMessage
+	Count  int64
 }
 
 // lister is a client of a protocol that lists ranges.

@@ -52,6 +52,9 @@ func queriers(s *site, token string) map[string]querier {
 		for _, v := range a.GetValues() {
 			page.Values = append(page.Values, v.Value)
 		}
+		for _, g := range a.GetGroups() {
+			page.Groups = append(page.Groups, listedGroup{g.Terms, json.RawMessage(g.Values), g.Count})
+		}
 		return page
 	}
 
