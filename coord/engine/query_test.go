@@ -224,7 +224,7 @@ func TestQuery_CostFollowsTheResult(t *testing.T) {
 			{}:                              {Where: `{"a":{"in":[]}}`},
 		} {
 			got := must.Value(d.page(req))(t).Cost
-			entries := got.Bytes - want.Bytes
+			entries := got.Bytes - want.Bytes - len(req.Where)
 			got.Bytes = want.Bytes
 			if got != want || entries < want.Visited*len("d/1") || entries > want.Visited*size {
 				t.Errorf("%s costs %+v and %d bytes of entries, want %+v", req.Where, got, entries, want)
