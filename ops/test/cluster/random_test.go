@@ -34,10 +34,21 @@ func TestRandomFaults(t *testing.T) {
 		eachRun(t, mostlyTogether, cluster.Ranges(), cluster.LoneTransactions())
 		return
 	}
-	eachRun(t, mostlyTogether, cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6), cluster.Expiries(6),
-		cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(), cluster.Tenants(),
-		cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries(), cluster.WatchedTenants(),
-		cluster.Patches(2))
+	eachRun(t, mostlyTogether, cluster.UniqueValues(), cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6),
+		cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(),
+		cluster.Tenants(), cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries(),
+		cluster.WatchedTenants(), cluster.Patches(2))
+}
+
+// TestRandomFaultsWithUniqueValues has one workload, so that many seeds are cheap, and all aimed faults hit it.
+func TestRandomFaultsWithUniqueValues(t *testing.T) {
+	eachRun(t, func(run *randomRun) {
+		mostlyTogether(run)
+		run.lateAttempts = false // The workload has no stamps.
+		if run.BeforeUpgrade {
+			run.rounds *= 3 // The writes begin only after the upgrade and the declaration.
+		}
+	}, cluster.UniqueValues())
 }
 
 func TestRandomFaultsWithTransactions(t *testing.T) {

@@ -163,6 +163,9 @@ func (a attempt) cutAt(moment time.Duration) attempt {
 // backupAt returns the read that a backup amounts to.
 func backupAt(moment time.Duration) attempt { return attempt{moment, moment, succeeded, " the backup"} }
 
+// errFinal marks a failure that a client does not retry.
+var errFinal = errors.New("the failure is final")
+
 // send sends a request to a random coordinator. If it is idempotent, send
 // retries it through the next ones.
 func (c *Cluster) send(idempotent bool, request func(context.Context, *engine.Coordinator) error) attempt {
@@ -190,7 +193,7 @@ func (c *Cluster) sendFrom(
 			if a.outcome == notApplied {
 				a.outcome = result
 			}
-			if !idempotent {
+			if !idempotent || errors.Is(err, errFinal) {
 				break
 			}
 		}
@@ -252,9 +255,14 @@ func (c *Cluster) Get(key string) string {
 // Put writes a key of Tenant at quorum. An empty value deletes the key.
 func (c *Cluster) Put(key, value string) {
 	req := coord.WriteRequest{Tenant: Tenant, Key: key, Value: []byte(value), Delete: value == ""}
+	c.Must(WriteAsClient(c.ctx, c.Engine(), req))
+}
+
+// WriteAsClient runs a plain write as the ports do, and so obeys unique indexes.
+func WriteAsClient(ctx context.Context, e *engine.Coordinator, req coord.WriteRequest) error {
 	done := make(writeWaiter, 1)
-	c.Engine().Transactions.StartWrite(c.ctx, req, done)
-	c.Must(<-done)
+	e.Transactions.StartWrite(ctx, req, done)
+	return <-done
 }
 
 // writeWaiter receives the error of a write.
