@@ -130,6 +130,7 @@ func TestPlantedBugs(t *testing.T) {
 	plant(buildFollowsWrites, mutant.IdleWhileBuilding, mutant.BuildsFromOldRead)
 	plant(unbuiltIndexServesNoPart, mutant.ServesWhileBuilding)
 	plant(unknownIndexIsNotEmpty, mutant.UnknownIndexIsEmpty)
+	plant(loadedTenantShowsUniqueIndex, mutant.LoadVouchesForAll)
 }
 
 // TestPlantedBugsUnderRandomFaults shows that the random faults find bugs without being directed at them.

@@ -25,7 +25,7 @@ func TestPlantedBugs(t *testing.T) {
 	for _, s := range scenariosOnFourNodes {
 		plant(s, s.pathOnFourNodes())
 	}
-	for _, s := range scenariosInOneRound {
+	for _, s := range slices.Concat(scenariosInOneRound, uniqueScenarios) {
 		plant(s, inOneRound)
 	}
 }

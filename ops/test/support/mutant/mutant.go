@@ -450,3 +450,24 @@ const (
 	CursorPastCut            Bug = "a query continues after its stretch, although the limit has cut that"
 	ShortPageEnds            Bug = "a query ends at a short page"
 )
+
+// Unique indexes.
+const (
+	PlainPut          Bug = "a put of a key under a unique index is no transaction"
+	PlainAdmitted     Bug = "a plain write that has missed a unique index is not refused"
+	QueriesFirst      Bug = "a search for a unique value queries before it reads the guard"
+	TrustsOwnKeys     Bug = "the keys that a transaction changes may share a unique value"
+	RefusesEarly      Bug = "a search refuses a unique value without looking for the receipt"
+	IgnoresGuard      Bug = "a transaction does not compare the guard of a unique value"
+	OnlyReadsGuard    Bug = "a transaction does not change the guard of a unique value"
+	BatchSeesOldGuard Bug = "a batch hides its earlier changes of a unique value's guard"
+	FreesInOneRound   Bug = "a change frees a unique value without locks"
+	DeletesAtOnce     Bug = "a delete frees a unique value without locks"
+	BatchIgnoresLocks Bug = "a round claims to have the locks that a unique value needs"
+	ExtendsFreely     Bug = "a longer life of a unique value needs no search"
+	ShortensAtOnce    Bug = "a shorter life of a unique value needs no locks"
+	NoWait            Bug = "a unique index is checked without a wait for earlier writes"
+	WaitsOnce         Bug = "a unique index is checked without a wait for earlier searches"
+	NoCheck           Bug = "a unique index is not checked for older duplicates"
+	LoadVouchesForAll Bug = "the load of a tenant permits writes without a look for unique indexes"
+)
