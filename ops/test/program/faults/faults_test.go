@@ -100,6 +100,7 @@ func TestFaults(t *testing.T) {
 			r.startServers()
 			r.connect()
 			r.addTickets()
+			r.makeNamesUnique()
 			if partitioned() {
 				r.addNeighbours()
 				r.startBackups()

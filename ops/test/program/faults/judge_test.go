@@ -64,6 +64,7 @@ type round struct {
 	queue     *queue
 	libraries libraries
 	agents    []*agent
+	names     nameCounts
 
 	mu        sync.Mutex
 	outages   []*outage
@@ -177,6 +178,10 @@ func (r *round) run(ctx context.Context) {
 	}))
 	for _, a := range r.agents {
 		r.load.Run(1, 30*pause, judgedLater(func(_, _ int) { a.work(context.Background()) }))
+	}
+	for i := range rivals {
+		rng := rand.New(rand.NewPCG(^uint64(i), ^r.seed))
+		r.load.Run(1, 30*pause, judgedLater(func(_, _ int) { r.contendForName(context.Background(), rng) }))
 	}
 	r.queue = newQueue(r)
 	dueTimes := rand.New(rand.NewPCG(^r.seed, r.seed))
@@ -542,6 +547,7 @@ func (r *round) judge() {
 	r.judgeBank()
 	r.judgeRelay()
 	r.judgeQueries()
+	r.judgeNames()
 	r.queue.judge()
 	r.judgeNeighbours()
 	r.judgeLibraries()
