@@ -145,6 +145,7 @@ func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 		{mutant.RoundOutlastsExpiry, mostlyTogether, cluster.Seats(), "its cart, and released by a transaction"},
 		{mutant.RoundOutlastsExpiry, mostlyTogether, cluster.Seats(), "its hold, and released by a query"},
 		{mutant.LockIsNotOpaque, withPartitions, cluster.Queries(), "must appear exactly once"},
+		{mutant.IgnoresGuard, mostlyTogether, cluster.UniqueValues(), "two keys share a name"},
 	} {
 		test := mutant.Test{Symptom: tc.symptom, Run: func(t *testing.T, seed uint64) error {
 			run := newRandomRun(seed)

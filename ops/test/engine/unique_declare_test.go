@@ -27,8 +27,14 @@ var declaringScenarios = []scenario{
 	{"a declaration waits for a search that has missed that write", finds(mutant.WaitsOnce), func(w *world) {
 		unaware, passed := w.declareDuringPut()
 		time.Sleep(almostTimeout - moment)
-		w.a.delay(followsSearch, almostTimeout/2) // A round has two phases.
-		w.Must(w.a.take(ada, 1))
+		runs := 0
+		w.a.mustTransact(cluster.Transaction(nil, []string{ada}, func(values) values {
+			runs++
+			if runs == 2 { // The search lies between the first two runs.
+				time.Sleep(almostTimeout)
+			}
+			return values{ada: named(1)}
+		}))
 		w.Must(unaware())
 		expect(w, "the declaration has passed", passed(), false)
 	}},

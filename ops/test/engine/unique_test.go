@@ -117,12 +117,16 @@ var takingScenarios = []scenario{
 		w.expectRefused("the second taking", w.b.take(bob, 1))
 	})},
 	{"a holder that one node lacks is found", finds(mutant.ScanNeedsTooFew), withUniqueNames(func(w *world) {
-		for i, n := range w.Nodes() {
-			w.a.Route(n).Set(cluster.Rejected)
-			w.Must(w.a.take(userKey(i), i))
-			w.expectRefused("the second taking", w.b.take(bob, i))
-			w.a.Route(n).Set(cluster.Up)
+		w.a.Route(w.Node("n3")).Set(cluster.Rejected)
+		w.Must(w.a.take(ada, 1))
+		holders := w.Nodes()[:2]
+		for _, n := range holders {
+			n.Intercept(cluster.WithoutIndex{Replica: n.Store()})
 		}
+		expect(w, "a taking that can query only n3 succeeds", w.b.take(bob, 1) == nil, false)
+
+		holders[0].Intercept(holders[0].Store())
+		w.expectRefused("a taking that can query n1 too", w.b.take(bob, 1))
 	})},
 	{"two keys of a transaction cannot share a value", finds(mutant.TrustsOwnKeys), withUniqueNames(func(w *world) {
 		both := writing(values{ada: named(1), bob: named(1)})
@@ -206,8 +210,13 @@ var freeingScenarios = []scenario{
 	{"a failed change hides no value", finds(mutant.FreesInOneRound, mutant.BatchIgnoresLocks),
 		failToFree(coord.WriteRequest{Key: ada, Value: []byte("{}")})},
 	{"a failed delete hides no value", finds(mutant.DeletesAtOnce), failToFree(coord.WriteRequest{Key: ada})},
-	{"a failed shortening hides no value", finds(mutant.ShortensAtOnce),
-		failToFree(coord.WriteRequest{Key: ada, Value: []byte(named(1)), TTL: time.Nanosecond})},
+	{"a shorter life takes locks", finds(mutant.ShortensAtOnce), withUniqueNames(func(w *world) {
+		w.Must(w.a.take(ada, 1))
+		expiring := putting(ada, 1)
+		expiring.TTL = time.Hour
+		w.Must(w.a.writeUser(expiring))
+		expect(w, "transactions with locks", w.a.stats().Paths[coord.PathUnique], 1)
+	})},
 }
 
 func TestUnique_HundredValuesCommitBesideWriters(t *testing.T) {
@@ -247,25 +256,29 @@ func (s *side) takeUntil(done <-chan struct{}, first int) {
 	}
 }
 
+// An attempt that follows one with locks may have to wait for their release, so some writes can also be faster.
 func TestUnique_RoundTrips(t *testing.T) {
-	type trips struct{ insert, keep, change, delete int }
-	want := map[path]trips{inOneRound: {5, 2, 11, 6}, withLocks: {14, 6, 12, 6}}
+	writes := []struct {
+		name string
+		req  coord.WriteRequest
+		most map[path]int
+	}{
+		{"an insert", putting(ada, 1), map[path]int{inOneRound: 5, withLocks: 14}},
+		{"a write that keeps its value", putting(ada, 1), map[path]int{inOneRound: 2, withLocks: 6}},
+		{"a changed value", putting(ada, 2), map[path]int{inOneRound: 11, withLocks: 12}},
+		{"a delete", coord.WriteRequest{Key: ada}, map[path]int{inOneRound: 6, withLocks: 6}},
+	}
 	onBothPaths(t, func(t *testing.T, p path) {
 		s := scenario{script: withUniqueNames(func(w *world) {
-			count := func(req coord.WriteRequest) int {
+			for _, write := range writes {
 				time.Sleep(moment) // The keys are unlocked.
 				began := time.Now()
-				req.IdempotencyKey = began.String()
-				w.Must(w.a.writeUser(req))
-				return int(time.Since(began) / (2 * latency))
+				write.req.IdempotencyKey = write.name
+				w.Must(w.a.writeUser(write.req))
+				if trips := int(time.Since(began) / (2 * latency)); trips > write.most[p] {
+					w.Errorf("%s has taken %d round trips, want at most %d", write.name, trips, write.most[p])
+				}
 			}
-			got := trips{
-				insert: count(putting(ada, 1)),
-				keep:   count(putting(ada, 1)),
-				change: count(putting(ada, 2)),
-				delete: count(coord.WriteRequest{Key: ada}),
-			}
-			expect(w, "the round trips", got, want[p])
 		})}
 		if err := s.try(t, p, 1); err != nil {
 			t.Fatal(err)
