@@ -181,7 +181,9 @@ var takingScenarios = []scenario{
 // never had the holder. The other majority drops the round, and so keeps the holder.
 func failToFree(freeing coord.WriteRequest) func(*world) {
 	return withUniqueNames(func(w *world) {
-		n1, n2, n3 := w.Node("n1"), w.Node("n2"), w.Node("n3")
+		n1 := w.Node("n1")
+		n2 := w.Node("n2")
+		n3 := w.Node("n3")
 		w.a.Route(n3).Set(cluster.Rejected)
 		w.b.Route(n3).Set(cluster.Rejected)
 		w.Must(w.a.take(ada, 1))

@@ -154,7 +154,9 @@ func (r *round) auditNames(ctx context.Context) (users []client.StepResult, _ er
 
 // judgeNames checks that the rivals have met each other, and that exactly the free names can be taken.
 func (r *round) judgeNames() {
-	applied, refused, audits := r.names.applied.Load(), r.names.refused.Load(), r.names.audits.Load()
+	applied := r.names.applied.Load()
+	refused := r.names.refused.Load()
+	audits := r.names.audits.Load()
 	r.t.Logf("%d writes of unique names, %d refusals, %d audits", applied, refused, audits)
 	if min(applied, refused, audits) == 0 {
 		r.t.Error("the rivals for unique names need a success, a refusal and an audit")
