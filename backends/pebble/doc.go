@@ -33,6 +33,8 @@
 // The node therefore stops at the first failed commit, and also when the data directory is removed. A stopped node
 // finishes every call with coord.ErrReplicaUnavailable, and reports the error through Node.Failed.
 //
+// Damaged keys are never reported as absent: a quorum of this node and a stale replica would return an old value.
+//
 // A damaged block fails only the calls that need the block. If the block has records, the node reports their tokens,
 // and discards them only when a coordinator is ready to rebuild them from other replicas. Any other damage is cut out
 // at once (damage.go). In both cases, each derived structure is told what is lost. An index that the loss makes wrong

@@ -1,5 +1,8 @@
 // Package panics turns a panic into an error, so that a bug fails one request instead of all requests of a process.
 //
+// If the process ended instead, the client's retries would stop one coordinator after another. To the replicas, an
+// abandoned request looks like a crashed coordinator, which the protocol tolerates anyway.
+//
 // Every goroutine that works on a request uses this package; ops/test/repository/layout checks that. The error must
 // reach a log: as the request's failure, which clients see as INTERNAL, or in a report. A write is then in doubt.
 // Work that could corrupt stored state by going on, such as a storage node's committer, must not recover.

@@ -1,6 +1,8 @@
 // Package auth verifies bearer tokens (JWT). A valid token names a subject and says
 // what the subject may do. The package does not depend on a protocol.
 //
+// A company's identity provider also signs tokens for its wiki, whose role "admin" must not administer PairDB.
+//
 // The invariant: a token gets its rights only from the Options whose key has signed it. A key that an identity
 // provider publishes gives no right that those Options do not name, by subject or by claim.
 package auth

@@ -1,5 +1,8 @@
 // Package query finds the keys whose JSON values meet some conditions, by a secondary index or by a scan.
 //
+// If an index's entry lived on other nodes than its key, every write of an indexed field would be a transaction.
+// Repair, imports and undo would each have to know the indexes too.
+//
 // The indexes are local, as in Cassandra: each node indexes the versions that it holds, and a query is a listing in
 // another order. plan.go chooses the index, entries.go merges the pages of the nodes, and page.go filters the result.
 // All work for a page spends one budget (budget.go).

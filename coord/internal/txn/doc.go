@@ -23,6 +23,9 @@
 // The response takes four round trips: the commit's first phase of Paxos runs beside the check, and a lock may share
 // the round of the previous transaction's unlock (coord.Invitation).
 //
+// A lock is stored with its key's value, and the record is itself a key, so repair and migrations copy both like any
+// other data. A separate table of locks would need its own replication.
+//
 // Locks that point to one record come from Percolator (Peng and Dabek, "Large-scale Incremental Processing Using
 // Distributed Transactions and Notifications", 2010). The check replaces Percolator's timestamps, and is the double
 // collect of Afek et al. ("Atomic Snapshots of Shared Memory", 1993).

@@ -29,6 +29,8 @@
 // Each read belongs to one watch, which keeps the result until it has sent it (see readAhead). A watch starts only the
 // reads whose expected size fits its tenant's rate and memory (see allowance), and pauses only when it keeps no value.
 //
+// Nodes keep no subscriptions, which a restart could lose. The feed uses long polls instead.
+//
 // The feed names the watched prefixes in its requests, and the nodes leave out all other keys. The logs stay complete,
 // so a position is valid for every prefix. A response counts only for the prefixes that its request has named.
 // A watch with a new prefix cancels the waiting request. The feed then advances to the end of the log with the old

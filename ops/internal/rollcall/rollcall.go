@@ -1,5 +1,8 @@
 // Package rollcall is a coordinator's part in the readiness of storage nodes. The node's part is storage.Roster.
 //
+// In a rolling restart of A, B and C, Kubernetes stops B as soon as A is ready. A coordinator that has not yet
+// reconnected to A would be left with only C.
+//
 // A node that has just started waits for the running coordinators, but cannot find out who they are. So each
 // coordinator reports to each node to which it has connected. If the node still waits, the coordinator also tells it
 // who runs: those that the metadata store lists, and those that use other nodes. Either source is enough. The store

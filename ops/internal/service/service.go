@@ -1,6 +1,9 @@
 // Package service tells systemd what it needs to know about a long-running process: that the start has succeeded,
 // that a restart would be useless, and the priority of each line in the log. See sd_notify(3) and sd-daemon(3).
 //
+// The first host of a new cluster cannot be ready before the others run. If a start waited for readiness, a script that
+// starts the hosts in turn would hang. A check in ExecStartPre could not end the restarts.
+//
 // A start succeeds or fails by what is on this machine alone. It never waits for a store or another host, and only an
 // invalid configuration or a replaced disk ends the restarts.
 package service

@@ -1,6 +1,9 @@
 // Package verdict decides whether the requests of a coordinator work, and says what to do if not. The console,
 // the command "status", the health page and the metric coordinator_verdict all show the result of Judge.
 //
+// Some faults, such as a read-only Postgres or an expired certificate, show only at the next write or connection. To
+// find them early, a coordinator regularly writes to its databases and opens new connections.
+//
 // "All is well" means that tenants with three replicas survive the restart of any one process.
 // In a cluster with several hosts or zones, they also survive the loss of any one host or zone.
 package verdict

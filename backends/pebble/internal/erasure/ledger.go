@@ -1,5 +1,7 @@
 // Package erasure removes dead values from the files of a Pebble database.
 //
+// Pebble keeps a deleted value in its files until it happens to compact them, which may be never.
+//
 // The tokens are divided into segments. A Ledger records which segments are dirty, which means that a file may hold a
 // dead value of theirs. A Rewriter replaces the files that hold a segment.
 //

@@ -1,5 +1,8 @@
 // Package hashtree keeps the checksums and sizes of a storage node's keys, for anti-entropy, quotas and plans.
 //
+// Each range of the ring has its own replicas, so the checksums of a leaf that crossed into the next range would never
+// match. And a node that counted at each start would read its whole disk after every restart.
+//
 // A leaf covers a span of tokens. For each keyspace, a leaf stores the number of keys, their size, and the exclusive
 // or of their coord.VersionChecksum. All can be added up in any order. So a commit updates a leaf without reading other
 // keys, and a Recount can run in the background while commits continue.

@@ -1,6 +1,8 @@
 // Package journal remembers in memory which keys a storage node has changed lately, and when. An incremental backup
 // then reads only those keys, and a repair looks at them first.
 //
+// An index of changes on disk would burden every write.
+//
 // A backup must also list each locked key, however old the lock is, because a transaction commits without changing
 // its keys. So the export of a snapshot enters the locks that it meets, as if they had changed just after the snapshot.
 //

@@ -1,5 +1,8 @@
 // Package space keeps a storage node from filling the disk.
 //
+// A deletion is a write, and even a read may have to complete an unfinished write. On a completely full disk, an
+// operator could neither make room nor back up. Monitor.Admit decides which write may use the reserve.
+//
 // A Monitor rejects writes while a reserve is still free, because flushes and compactions need room to free space.
 // A Ballast saves the commit in progress if another program fills the disk.
 package space

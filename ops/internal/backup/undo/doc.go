@@ -1,6 +1,8 @@
 // Package undo takes back changes in live tenants: all between two backups, or those of one token's subject. It finds
 // the content that each key returns to, asks the coordinator what would happen, and then has the contents written.
 //
+// An undo does not reuse the RPC of restores, because an older coordinator would ignore a new condition in that RPC.
+//
 // The invariant: an undo replaces only what the second backup holds. A key that was written since is a conflict, and
 // stays as it is.
 //
