@@ -3,6 +3,9 @@
 // Each tenant has its own queue, and so has all background work together. The queues are served in rotation, as in
 // Nagle's fair queueing (RFC 970). A queue with fewer running scans goes first, so that long scans win no larger share.
 //
+// A node has five slots, of which one queue may hold four. A queue takes 1,024 waiting scans. Once 8,192 wait in all,
+// only an empty queue accepts another. Further scans fail with ErrFull.
+//
 // The invariant: no queue holds all slots. So one busy tenant makes nobody else wait, and background work that waits
 // holds at least one slot, or gets the next one.
 //
