@@ -125,7 +125,8 @@ func (q *query) parse() (err error) {
 // checkVersion refuses what a storage node or a coordinator of release 0.6.0 could not serve.
 func (q *query) checkVersion() error {
 	t := &q.Cluster.View().Topology
-	if slices.ContainsFunc(q.filter, func(c term.Condition) bool { return len(c.Terms) > coord.MaxAlternativesBefore7 }) {
+	isLong := func(c term.Condition) bool { return len(c.Terms) > coord.MaxAlternativesBefore7 }
+	if slices.ContainsFunc(q.filter, isLong) {
 		return NeedVersion7(t, fmt.Sprintf("over %d values for in", coord.MaxAlternativesBefore7))
 	}
 	return checkFieldsVersion(t, slices.Concat(q.filter.Fields(), q.GroupBy))

@@ -36,7 +36,7 @@ func TestGroupsAreAlikeOnEveryRoute(t *testing.T) {
 				for _, how := range []string{"", `,"scan":true`} {
 					page, failed := query(`{}`, `"prefix":"d/","count":true,"count_by":[`+fields+`]`+how)
 					if got := showGroups(page); got != want || page.Count != 4 {
-						s.t.Errorf("%s by %s%s: %s of %d keys, %+v; want %s", route, fields, how, got, page.Count, failed, want)
+						s.t.Errorf("%s by %s%s: %s of %d keys, %+v", route, fields, how, got, page.Count, failed)
 					}
 				}
 			}
@@ -48,7 +48,8 @@ func TestGroupedCountIsWholeOrAnError(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		s.putDocument("d/1", `{"a":1}`)
 		s.putDocument("d/2", `{"a":["secret"],"many":[`+strings.Join(numbered("", coord.MaxGroups+1), ",")+`]}`)
-		s.putDocument("d/3", `{"long":"`+strings.Repeat("x", 4000)+`","some":[`+strings.Join(numbered("", 999), ",")+`]}`)
+		long := strings.Repeat("x", 4000)
+		s.putDocument("d/3", `{"long":"`+long+`","some":[`+strings.Join(numbered("", 999), ",")+`]}`)
 		query := queriers(s, "")["gRPC"]
 		for fields, want := range map[string]string{
 			`"count":true,"count_by":["a"]`:             `in the key "d/2", the field "a" is an object, an array`,
@@ -59,7 +60,8 @@ func TestGroupedCountIsWholeOrAnError(t *testing.T) {
 			`"count_by":["a"]`:                          "want count too",
 		} {
 			_, r := query(`{}`, `"prefix":"d/","scan":true,`+fields)
-			if r.reason != "INVALID_REQUEST" || !strings.Contains(r.message, want) || strings.Contains(r.message, "secret") {
+			leaks := strings.Contains(r.message, "secret")
+			if r.reason != "INVALID_REQUEST" || !strings.Contains(r.message, want) || leaks {
 				s.t.Errorf("%s: %+v, want %s", fields, r, want)
 			}
 		}
@@ -108,7 +110,8 @@ func TestMissingIndexGivesOnlyAdviceThatItsCallerCanFollow(t *testing.T) {
 			{`{"a":1}`, `"prefix":"d*"`, "set scan to read all keys of the prefix", "index create"},
 		} {
 			_, r := query(c.where, c.fields)
-			if r.reason != "INDEX_NOT_FOUND" || !strings.HasSuffix(r.message, c.ending) || strings.Contains(r.message, c.never) {
+			misleads := strings.Contains(r.message, c.never)
+			if r.reason != "INDEX_NOT_FOUND" || !strings.HasSuffix(r.message, c.ending) || misleads {
 				s.t.Errorf("%s with %s: %+v", c.where, c.fields, r)
 			}
 		}
