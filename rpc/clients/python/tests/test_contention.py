@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from conftest import Connect
 
-from pairdb import Client
+from pairdb import Client, Contention, Transaction
 from pairdb._transact import _conflict_pause
 
 
@@ -44,3 +44,22 @@ def test_pause_grows_from_the_failed_run(blocking: Client, monkeypatch: pytest.M
 def test_longest_pause(run: float, left: float, want: float, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("random.uniform", max)
     assert _conflict_pause(1000, run, left) == want
+
+
+@pytest.mark.parametrize(("ranged", "want"), [(False, "the key 'busy/1'"), (True, "the keys with the prefix 'busy/'")])
+def test_error_names_what_is_busy(blocking: Client, monkeypatch: pytest.MonkeyPatch, ranged: bool, want: str) -> None:
+    async def sleep_past_the_deadline(_: float) -> None:
+        monkeypatch.setattr("pairdb._transact.monotonic", lambda: float("inf"))
+
+    def overtaken(tx: Transaction) -> None:
+        tx.get("calm")
+        if ranged:
+            tx.range("busy/")
+        else:
+            tx.get("busy/1")
+        blocking.increment("busy/1")
+        tx.put("out", "")
+
+    monkeypatch.setattr(blocking._session.driver, "sleep", sleep_past_the_deadline)
+    with pytest.raises(Contention, match=want):
+        blocking.transact(overtaken)

@@ -134,11 +134,11 @@ def test_listed_metadata(db: Client) -> None:
 
 
 def test_first_page_is_small(db: Client) -> None:
-    db.put_many({f"{i:02}": i for i in range(17)})
+    db.put_many({f"{i:03}": i for i in range(129)})
     keys = db.keys()
-    assert next(keys) == "00"
-    db.delete("16")
-    assert list(keys)[-1] == "15"
+    assert next(keys) == "000"
+    db.delete_many(["127", "128"])
+    assert list(keys)[-1] == "127"
 
 
 def test_large_values(db: Client) -> None:

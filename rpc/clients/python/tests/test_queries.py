@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import socket
 from collections.abc import Iterable
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -10,7 +11,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from conftest import Connect, Relay, failure
+from conftest import TESTDATA, Connect, Relay, Serve, failure, silent
 
 from pairdb import AsyncClient, Client, Entry, IndexBuilding, IndexNotFound, InvalidRequest, op
 from pairdb._errors import error_for
@@ -184,3 +185,108 @@ def test_coordinator_without_the_routes_is_named_as_too_old(connect: Connect, re
     for error in (failure(db.count, "order/"), failure(db.create_index, "order/", ["a"]), failure(db.list_indexes)):
         assert error.reason == "UPGRADE_UNFINISHED"
         assert "0.6.0" in str(error)
+
+
+def test_groups_of_all_pages_are_merged_and_sorted(blocking: Client, connect: Connect, relay: Relay) -> None:
+    numbers = range(-40, 40)
+    blocking.put_many({f"order/{copy}/{n}": f'{{"n":{n}{copy}}}' for n in numbers for copy in ("", ".0")})
+    relay.requests = lambda data: data.replace(b'"prefix":"order/"', b'"limit":30       ')
+    assert connect(relay.address).count_by("order/", ["n", "absent"], scan=True) == [([n, None], 2) for n in numbers]
+    assert len(relay.take(ROUTE)) > 1
+
+
+def test_value_of_a_group_finds_its_members(db: Client) -> None:
+    db.put_many({"a": '{"n":0.10000000000000000001}', "b": '{"n":9007199254740993}'})
+    groups = db.count_by("", ["n"], scan=True)
+    assert [[entry.key for entry in db.query("", {"n": n}, scan=True)] for (n,), _ in groups] == [["a"], ["b"]]
+
+
+def test_too_many_groups_of_all_pages_together_are_refused(blocking: Client, connect: Connect, relay: Relay) -> None:
+    blocking.put_many({f"order/{i}": {"n": list(range(200 * i, 200 * i + 200))} for i in range(50)})
+    relay.requests = lambda data: data.replace(b'"prefix":"order/"', b'"limit":30       ')
+    db = connect(relay.address)
+    assert len(db.count_by("order/", ["n[]"], scan=True)) == 10_000
+    db.put("order/more", {"n": [-1]})
+    assert "more than 10000 groups" in str(failure(db.count_by, "order/", ["n[]"], scan=True))
+
+
+@pytest.mark.usefixtures("orders")
+def test_count_needs_no_condition(db: Client) -> None:
+    assert db.count("order/") == 50
+
+
+def test_missing_index_ends_with_its_command(db: Client) -> None:
+    assert re.search(r"coordinator index create .* status$", str(failure(db.count, "order/", OPEN)))
+
+
+@pytest.mark.usefixtures("orders")
+@pytest.mark.parametrize("offset", [10, 24, 25, 26])
+def test_offset_skips_over_short_pages(connect: Connect, relay: Relay, offset: int) -> None:
+    relay.requests = shorten_pages
+    db = connect(relay.address)
+    want = list(range(48, -1, -2))[offset:]
+    assert placed(db.query("order/", OPEN, order_by="placed", reverse=True, offset=offset)) == want
+    assert placed(db.query_page("order/", OPEN, order_by="placed", reverse=True, offset=offset)[0]) == want
+
+
+@pytest.mark.parametrize("options", [{}, {"order_by": []}, {"scan": True, "cursor": "a"}, {"scan": True, "offset": -1}])
+def test_unclear_offset_is_refused(options: dict[str, Any]) -> None:
+    options = {"offset": 1, **options}
+    with pytest.raises(InvalidRequest, match="offset"):
+        Client("127.0.0.1:1").query_page("order/", **options)
+
+
+@pytest.fixture
+def articles(blocking: Client) -> None:
+    blocking.create_index("article/", ["author", "placed"])
+    blocking.create_index("article/", ["placed"])
+    blocking.put_many({f"article/{i:03}": {"author": i % 250, "placed": i} for i in range(1000)})
+
+
+@pytest.mark.usefixtures("articles")
+def test_feed_of_200_authors_is_one_request(connect: Connect, relay: Relay) -> None:
+    followed = {"author": op({"in": list(range(200))})}
+    feed = connect(relay.address).query("article/", followed, order_by="placed", reverse=True, limit=20)
+    assert (placed(feed), len(relay.take(ROUTE))) == (list(range(949, 929, -1)), 1)
+
+
+@pytest.mark.usefixtures("articles")
+def test_page_at_an_offset_receives_little_more_than_the_first(connect: Connect, relay: Relay) -> None:
+    received = bytearray()
+
+    def record(data: bytes) -> bytes:
+        received.extend(data)
+        return data
+
+    relay.responses = record
+    db = connect(relay.address)
+    db.query_page("article/", order_by="placed", limit=20)
+    first = len(received)
+    page, _ = db.query_page("article/", order_by="placed", limit=20, offset=900)
+    assert placed(page) == list(range(900, 920))
+    assert len(received) - first <= 1.5 * first
+
+
+def test_31_entries_take_one_request(blocking: Client, connect: Connect, relay: Relay) -> None:
+    blocking.put_many({f"comment/{i}": {} for i in range(31)})
+    db = connect(relay.address)
+    for entries in (db.range("comment/"), db.query("comment/", scan=True)):
+        assert (len(list(entries)), len(relay.take(ROUTE))) == (31, 1)
+
+
+@pytest.mark.parametrize("refusal", json.loads((TESTDATA / "refusals-0.6.0.json").read_text()))
+def test_refusal_of_0_6_0_names_the_needed_release(connect: Connect, serve: Serve, refusal: dict[str, str]) -> None:
+    def refuse(connection: socket.socket) -> None:
+        body = json.dumps({"status": "error", **refusal}).encode()
+        connection.recv(65536)
+        head = b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
+        connection.sendall(head % len(body) + body)
+        silent(connection)
+
+    error = failure(connect(serve(refuse)).count_by, "order/", ["status"])
+    assert (error.reason, "needs 0.7.0" in str(error)) == ("UPGRADE_UNFINISHED", True)
+
+
+@pytest.mark.parametrize("where", [{"a[].b[]": 1}, {"a[]..b": 1}, {"a": op({"in": list(range(257))})}])
+def test_mistake_is_not_blamed_on_the_release(blocking: Client, where: dict[str, object]) -> None:
+    assert isinstance(failure(blocking.count, "order/", where, scan=True), InvalidRequest)

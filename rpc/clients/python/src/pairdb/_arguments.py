@@ -33,7 +33,7 @@ _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
     ("metadata atomic include_values audit scan unique", "a bool", lambda v: isinstance(v, bool)),
     ("delta initial fencing_token min? max?", "an int", _integer),
-    ("limit? shard", "an int of at least 0", lambda v: _integer(v) and v >= 0),
+    ("limit? offset shard", "an int of at least 0", lambda v: _integer(v) and v >= 0),
     ("tenant_id tenants?", "a string that is not empty", lambda v: _text(v) and v),
     ("replication_factor? shards", "a positive int", lambda v: _integer(v) and v > 0),
     ("partition_by", '"key", "tag" or "tenant"', lambda v: v in ("key", "tag", "tenant")),

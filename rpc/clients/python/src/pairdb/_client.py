@@ -2,7 +2,7 @@
 
 import inspect
 import os
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from copy import copy
 from types import GenericAlias
@@ -160,6 +160,7 @@ class AsyncClient(_Base):
     query = _method(_query.query)
     query_page = _awaiting(_query.query_page)
     count = _awaiting(_query.count)
+    count_by = _awaiting(_query.count_by)
     watch = _method(_watch.watch)
     watch_tenants = _method(_watch_tenants.watch_tenants)
     mirror = _async_entering(_watch.mirror)
@@ -232,6 +233,13 @@ class Transaction:
     def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
         return run(self._tx.get(key))
+
+    def get_many(self, keys: Iterable[str]) -> dict[str, Entry]:
+        """Return the entries of those keys that have a value, as `get` of each would, but with one request.
+
+        Values beyond the 4 MiB of one response are fetched separately. A transaction has at most 1,000 keys.
+        """
+        return run(self._tx.get_many(keys))
 
     def range(
         self, prefix: str = "", *, start: str = "", end: str = "", reverse: bool = False, limit: int | None = None
@@ -343,6 +351,7 @@ class Client(_Base):
     query = _iterating(_query.query)
     query_page = _blocking(_query.query_page)
     count = _blocking(_query.count)
+    count_by = _blocking(_query.count_by)
     watch = _iterating(_watch.watch)
     watch_tenants = _iterating(_watch_tenants.watch_tenants)
     mirror = _entering(_watch.mirror, Mirror, lambda mirror: mirror)

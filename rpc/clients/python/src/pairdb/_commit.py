@@ -225,6 +225,7 @@ class CommitResult:
     """
     duplicate: bool
     """Whether an earlier request with the same idempotency key ran the steps, possibly an attempt of this call."""
+    _failed_comparison: int | None = field(default=None, repr=False, compare=False)
 
 
 async def commit(
@@ -247,7 +248,7 @@ async def commit(
         body = response.json()
         pairs = zip(then if body["matched"] else otherwise, body["results"], strict=True)
         results = [_decode(session.codec, step, result) for step, result in pairs]
-        return CommitResult(body["matched"], results, body["is_duplicate"])
+        return CommitResult(body["matched"], results, body["is_duplicate"], body.get("failed_comparison"))
 
     parts = {
         "compare": [_encode(session.codec, part, Comparison) for part in compare],

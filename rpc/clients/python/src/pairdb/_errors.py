@@ -135,6 +135,9 @@ class IndexNotFound(PairDBError):
 
     reason = "INDEX_NOT_FOUND"
 
+    def __str__(self) -> str:
+        return f"{self.reason}: {self.args[0]}"  # Anything after the command would be copied with it.
+
 
 class IndexBuilding(PairDBError):
     """Too few storage nodes have built the index so far."""
@@ -155,7 +158,7 @@ class RateLimited(PairDBError):
 
 
 class Contention(PairDBError):
-    """Others kept changing the keys."""
+    """Others kept changing the keys. From `transact`, the text names the key of the last conflict, if it is known."""
 
     reason, temporary = "CONTENTION", True
 

@@ -15,7 +15,7 @@ from ._http import Request, Response
 from ._session import Session
 from ._transact import transact
 
-_FIRST_PAGE_SIZE, _PAGE_GROWTH, PAGE_SIZE = 16, 8, 1000
+PAGE_SIZE = 1000
 SHORT_PAGE_SIZE = 128
 """The largest page that a shared request returns."""
 _Item = Callable[[str, Any], T]
@@ -185,10 +185,10 @@ async def paged(
     """Iterate over up to `limit` items. `fetch` takes a page's size and token, and also returns the next token."""
     left, token = math.inf if limit is None else limit, None
     # The first page is small, because the caller may want only the first keys.
-    size = left if left <= PAGE_SIZE else _FIRST_PAGE_SIZE
+    size = left if left <= PAGE_SIZE else SHORT_PAGE_SIZE
     while left > 0:
         entries, token = await fetch(int(min(left, size)), token)
         for entry in entries:
             yield entry
         left = left - len(entries) if token else 0
-        size = min(_PAGE_GROWTH * size, PAGE_SIZE)
+        size = PAGE_SIZE

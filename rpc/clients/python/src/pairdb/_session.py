@@ -41,7 +41,18 @@ log = logging.getLogger("pairdb")
 _MAX_PATIENCE_SECONDS = 3
 # How an older coordinator refuses a route, and a kind of step.
 _UNKNOWN_CALL = re.compile("^no such route|^invalid request: proto:.* invalid value for enum field kind")
+# How 0.6.0 refuses count_by, a field such as items[].sku, and a long "in". Later ones suggest items[].sku.
+_UNKNOWN_TO_0_6 = re.compile(
+    r'unknown field "count_by"|\[\]\.[^"]*" is malformed(?!.*items\[\])|too many values, want at most 32\b'
+)
 _SLOWEST_BYTES_PER_SECOND = 1 << 20
+
+
+def _needed_release(request: Request, refusal: str) -> str:
+    """Return the release that a request needs, if the refusal shows that the coordinator is older, or else nothing."""
+    if request.since and _UNKNOWN_TO_0_6.search(refusal):
+        return "0.7.0"
+    return request.since if _UNKNOWN_CALL.search(refusal) else ""
 
 
 def backoff(failures: int, shortest: float = 0.02, longest: float = 1) -> float:
@@ -279,8 +290,8 @@ class Session:
             uses_default = self.tenant is None and not request.path.startswith("/")
             if uses_default and error.reason in ("FORBIDDEN", "TENANT_NOT_FOUND"):
                 error.args = (f'{error.args[0]}; the client was given no tenant, so it uses "default"',)
-            if request.since and _UNKNOWN_CALL.search(error.args[0]):
-                too_old = error_for("UPGRADE_UNFINISHED", f"the call needs {request.since}, but {address.url} is older")
+            if needed := _needed_release(request, error.args[0]):
+                too_old = error_for("UPGRADE_UNFINISHED", f"the call needs {needed}, but {address.url} is older")
                 too_old.outcome = "not_applied"
                 raise too_old from error
             raise

@@ -1,6 +1,6 @@
 """Optimistic transactions: a function runs again until nothing that it has read has changed."""
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import replace
 from time import monotonic
 
@@ -10,6 +10,7 @@ from ._commit import (
     CommitResult,
     Comparison,
     Delete,
+    Get,
     GetRange,
     IfAbsent,
     IfLease,
@@ -65,6 +66,7 @@ class AsyncTransaction:
         self._failure: PairDBError | None = None
         self._ended = False
         self._overtaken = False  # A value that a range's response had no room for has changed before it was fetched.
+        self._busy = ""  # The key or range whose comparison has failed, in words, if the coordinator has told.
 
     async def get(self, key: str) -> Entry | None:
         """Return the entry of a key, or None. The result includes the changes of this transaction."""
@@ -83,6 +85,30 @@ class AsyncTransaction:
                     self._failure = InvalidRequest(_RANGE_TOO_LARGE, "not_applied")
                     raise self._failure
         return self._read[key]
+
+    async def get_many(self, keys: Iterable[str]) -> dict[str, Entry]:
+        """Return the entries of those keys that have a value, as `get` of each would, but with one request.
+
+        Values beyond the 4 MiB of one response are fetched separately. A transaction has at most 1,000 keys.
+        """
+        check([("keys", keys)])
+        wanted = list(keys)
+        check(("key", key) for key in wanted)
+        if computed := next((key for key in wanted if key in self._computed), None):
+            raise self._unknown_value(computed)
+
+        unread = [key for key in dict.fromkeys(wanted) if key not in self._read and key not in self._changed]
+        if unread:
+            await self._read_together(unread)
+        return {key: entry for key in wanted if (entry := await self.get(key))}
+
+    async def _read_together(self, keys: list[str]) -> None:
+        done = await self._guard(self._request([], [Get(key) for key in keys]))
+        for key, found in zip(keys, done.results, strict=True):
+            omitted = found is not None and found._value is None  # `get` fetches such a value, with its own version.
+            if not omitted and key not in self._read:  # Another task of the function may have read the key meanwhile.
+                self._read[key] = found
+                self._compare.append(IfVersion(key, found.version) if found else IfAbsent(key))
 
     async def range(
         self, prefix: str = "", *, start: str = "", end: str = "", reverse: bool = False, limit: int | None = None
@@ -219,11 +245,26 @@ class AsyncTransaction:
             raise
 
     async def _send(self, steps: list[Step]) -> bool:
-        return (not steps and len(self._compare) <= 1) or (await self._request(self._compare, steps)).matched
+        if not steps and len(self._compare) <= 1:
+            return True
+        done = await self._request(self._compare, steps)
+        if done._failed_comparison is not None:
+            self._busy = _subject(self._compare[done._failed_comparison])
+        return done.matched
 
     async def _request(self, compare: list[Comparison], steps: list[Step]) -> CommitResult:
         left = max(self._due - monotonic(), 1e-9)  # A late commit fails as a timeout, not as a wrong argument.
         return await commit(self._session, compare=compare, then=steps, idempotent=self._idempotent, timeout=left)
+
+
+def _subject(comparison: Comparison) -> str:
+    """Return the words for what a run has read. A lease has none, because it is lost and not busy."""
+    match comparison:
+        case IfVersion() | IfAbsent():
+            return f"the key {comparison.key!r}"
+        case IfRangeVersion() if comparison.range.prefix:
+            return f"the keys with the prefix {comparison.range.prefix!r}"
+    return ""
 
 
 class _Turn:
@@ -287,6 +328,7 @@ async def _run_until_committed(
 ) -> T:
     last_start, conflicts = due - 2 * slack(due), 0
     overtaken = 0
+    busy = "the keys"
     while True:
         began = monotonic()
         tx = AsyncTransaction(session, due, idempotent)
@@ -300,6 +342,7 @@ async def _run_until_committed(
             if not turn.must_queue(_contended_key(tx)) and await tx._commit(tx._steps):
                 return result
         conflicts += 1
+        busy = tx._busy or busy
         overtaken += tx._overtaken
         if overtaken == _MAX_OVERTAKEN:
             raise InvalidRequest(_RANGE_TOO_LARGE, "not_applied")
@@ -311,7 +354,7 @@ async def _run_until_committed(
             now = monotonic()
             await session.driver.sleep(_conflict_pause(conflicts, now - began, last_start - now))
         if monotonic() >= last_start:
-            raise Contention("others kept changing the keys", "not_applied")
+            raise Contention(f"others kept changing {busy}", "not_applied")
 
 
 def _conflict_pause(conflicts: int, run: float, left: float) -> float:
