@@ -46,19 +46,20 @@ const idempotencyKey = optional(["printable text without outer spaces", (v) => n
 const positive = optional(["a positive integer", (v) => Number.isSafeInteger(v) && v > 0]);
 const allowance = either(positive, ["unlimited or default", (v) => v === "unlimited" || v === "default"]);
 const partitionBy = optional(["key, tag or tenant", (v) => ["key", "tag", "tenant"].includes(v)]);
-const shard = optional(["an integer of at least 0", (v) => Number.isSafeInteger(v) && v >= 0]);
+const natural = optional(["an integer of at least 0", (v) => Number.isSafeInteger(v) && v >= 0]);
 const isTokenOfTenant = (pair: unknown[]) => pair.every((each) => TEXT[1](each) && each);
 const resumeTokens = optional([
   "a Map or an object from tenant ids to resume tokens that are not empty",
   (v) => ["Map", "Object"].includes(tagOf(v)) && entriesOf(v).every(isTokenOfTenant),
 ]);
+const GROUP_FIELDS: Rule = ["an array of 1 to 3 fields", (v) => FIELD_LIST[1](v) && v.length > 0];
 const yes: Rule = ["true", (v) => v === true];
 
 const call = { signal: optional(["an AbortSignal", (v) => typeof v?.aborted === "boolean"]), timeout };
 const bounds = { prefix: text, start: text, end: text, reverse: flag, limit };
 const listing = { ...call, ...bounds, after: text };
 const count = { ...call, prefix: TEXT, where: value, scan: flag };
-const query = { ...count, orderBy: either(name, FIELD_LIST), reverse: flag, limit };
+const query = { ...count, orderBy: either(name, FIELD_LIST), reverse: flag, limit, offset: natural };
 const index = { ...call, tenants: name, unique: flag };
 const transact = { ...call, idempotent: flag };
 const commit = { ...transact, idempotencyKey };
@@ -93,10 +94,11 @@ export const FIELDS = {
   query,
   queryPage: { ...query, limit: positiveLimit, cursor: text },
   count,
+  countBy: { ...count, fields: GROUP_FIELDS },
   createIndex: index,
   deleteIndex: index,
   watch: { ...call, fromNow: flag, resumeToken: name },
-  watchTenants: { ...call, prefix: text, tenants: name, resumeTokens, shard, shards: positive },
+  watchTenants: { ...call, prefix: text, tenants: name, resumeTokens, shard: natural, shards: positive },
   mirror: { ...call, onChange: callback },
   lease: { ...call, ttl, margin, holder: name, value: text, wait: flag },
   createTenant: { ...call, replicationFactor: positive, partitionBy, audit: flag },

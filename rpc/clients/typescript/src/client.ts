@@ -10,8 +10,8 @@ import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptio
 import { Mirror, type MirrorOptions } from "./mirror.js";
 import type { CallOptions, ClientOptions, KeyOptions, WriteOptions } from "./options.js";
 import { EncodedPatch, type Patch, type Sums } from "./patch.js";
-import { count, query, queryPage } from "./query.js";
-import type { CountOptions, QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
+import { count, countBy, query, queryPage } from "./query.js";
+import type { CountByOptions, CountOptions, Group, QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
 import { createTenant, deleteTenant, getTenant, getTenantLimits, listTenants, setTenantLimits } from "./tenants.js";
 import type { CreateTenantOptions, Limits, Tenant, TenantLimits } from "./tenants.js";
 import { type Transaction, type TransactOptions, Transactor } from "./transact.js";
@@ -86,8 +86,12 @@ export class Client implements Disposable {
    * @example
    * await db.patch("stock/7", { where: { left: op({ ">": 0 }) }, add: { left: -1 }, set: { "buyer.name": "Ada" } });
    */
-  async patch(key: string, options: Patch & WriteOptions): Promise<Sums> {
-    const { where, set, remove, add, append, ...rest } = checked("patch", options, arguments[2]);
+  async patch<T = unknown>(key: string, options: Patch<T> & WriteOptions): Promise<Sums> {
+    const { where, set, remove, add, append, ...rest } = checked(
+      "patch",
+      options as Patch & WriteOptions,
+      arguments[2],
+    );
     const step = new EncodedPatch(expect("the key", key), { where, set, remove, add, append });
     const { results } = await commit(this.#transport, { then: [step] }, rest).catch(withoutStep);
     return results[0]!.sums!;
@@ -150,7 +154,9 @@ export class Client implements Disposable {
    * });
    */
   async commit(program: Program, options: WriteOptions = {}): Promise<Committed> {
-    return commit(this.#transport, checked("program", program), checked("commit", options, arguments[2]));
+    const sent = commit(this.#transport, checked("program", program), checked("commit", options, arguments[2]));
+    const { matched, results, duplicate } = await sent;
+    return { matched, results, duplicate };
   }
 
   /**
@@ -198,24 +204,35 @@ export class Client implements Disposable {
    * @example
    * db.query({ prefix: "order/", where: { status: "open", cents: op({ ">=": 5000 }) }, orderBy: "placed", limit: 20 });
    */
-  async *query(options: QueryOptions): AsyncGenerator<Entry, void> {
-    yield* query(this.#transport, checked("query", options, arguments[1]));
+  async *query<T = unknown>(options: QueryOptions<T>): AsyncGenerator<Entry, void> {
+    yield* query(this.#transport, checked("query", options as QueryOptions, arguments[1]));
   }
 
   /**
    * Returns the next `limit` entries of a query. Only the last page has fewer, and it may have none.
    * If the timeout ends first, the call fails.
    */
-  async queryPage(options: QueryPageOptions): Promise<QueryPage> {
-    return queryPage(this.#transport, checked("queryPage", options, arguments[1]));
+  async queryPage<T = unknown>(options: QueryPageOptions<T>): Promise<QueryPage> {
+    return queryPage(this.#transport, checked("queryPage", options as QueryPageOptions, arguments[1]));
   }
 
   /**
    * Returns how many entries a query finds. That visits them all, and fails rather than count only a part.
    * `timeout` limits the whole count. Without it, the client's timeout applies to each request.
    */
-  async count(options: CountOptions): Promise<number> {
-    return count(this.#transport, checked("count", options, arguments[1]));
+  async count<T = unknown>(options: CountOptions<T>): Promise<number> {
+    return count(this.#transport, checked("count", options as CountOptions, arguments[1]));
+  }
+
+  /**
+   * Counts like `count`, for each value of one to three fields. The groups are in the order of their values, and a
+   * missing field is null. Fails with `INVALID_REQUEST` for more than 10,000 groups, and for an object or an array.
+   *
+   * @example
+   * await db.countBy({ prefix: "post/", fields: ["author", "month"], scan: true }); // [[["ada", "2026-05"], 3]]
+   */
+  async countBy<T = unknown>(options: CountByOptions<T>): Promise<Group[]> {
+    return countBy(this.#transport, checked("countBy", options as CountByOptions, arguments[1]));
   }
 
   /**

@@ -61,6 +61,12 @@ export interface Committed {
   duplicate: boolean;
 }
 
+/** What `transact` learns from a commit. */
+export interface Verdict extends Committed {
+  /** The first comparison that did not hold. A coordinator of 0.6.0 does not tell. */
+  failed: Comparison | undefined;
+}
+
 export interface StepResult {
   /** What a `get` has found, or the sum of an `increment`. The version is empty if the transaction wrote the key. */
   entry: Entry | undefined;
@@ -94,9 +100,10 @@ interface CommittedBody {
   matched: boolean;
   results: (EntryBody & RangeBody & { absent: boolean; value_omitted: boolean; sums?: Record<string, string> })[];
   is_duplicate: boolean;
+  failed_comparison?: number;
 }
 
-export async function commit(transport: Transport, program: Program, options: WriteOptions): Promise<Committed> {
+export async function commit(transport: Transport, program: Program, options: WriteOptions): Promise<Verdict> {
   const { values } = transport;
   const compare = Array.from(program.compare ?? [], (comparison) => encodeComparison(values, comparison));
   const then = Array.from(program.then ?? [], (step) => encodeStep(values, step));
@@ -105,8 +112,8 @@ export async function commit(transport: Transport, program: Program, options: Wr
   const guard = write ? transport.guard(options, undefined, receiptTag([...then, ...otherwise])) : undefined;
   const contends = [...new Set([...then, ...otherwise, ...compare].flatMap(({ key }) => key ?? []))];
 
-  function read(response: Reply): Committed {
-    const { matched, results, is_duplicate: duplicate } = readJson<CommittedBody>(response);
+  function read(response: Reply): Verdict {
+    const { matched, results, is_duplicate: duplicate, failed_comparison = -1 } = readJson<CommittedBody>(response);
     const decode = ({ kind, key, include_values }: EncodedStep, i: number): StepResult => {
       if (key === undefined) return decodeRange(values, results[i]!, !include_values);
       if (kind === "KIND_PATCH") return { entry: undefined, omitted: false, sums: decodeSums(results[i]!.sums) };
@@ -114,7 +121,8 @@ export async function commit(transport: Transport, program: Program, options: Wr
       const hasValue = (kind === "KIND_READ" || kind === "KIND_INCREMENT") && !absent && !omitted;
       return { entry: hasValue ? values.entry(key, body) : undefined, omitted };
     };
-    return { matched, results: (matched ? then : otherwise).map(decode), duplicate };
+    const failed = program.compare?.[failed_comparison];
+    return { matched, results: (matched ? then : otherwise).map(decode), duplicate, failed };
   }
   const transaction = { compare, then, otherwise };
   const body = JSON.stringify(transaction);

@@ -13,6 +13,7 @@ export type {
   StepResult,
 } from "./commit.js";
 export { BatchError, PairDBError, type Outcome, type Reason } from "./errors.js";
+export type { GroupField, OrderField } from "./fields.js";
 export type { Index, IndexOptions, IndexProgress } from "./indexes.js";
 export type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
 export type { Lease, LeaseHolder, LeaseOptions } from "./lease.js";
@@ -20,7 +21,7 @@ export type { Mirror, MirrorOptions } from "./mirror.js";
 export type * from "./options.js";
 export { type KeyPart, keyPrefix, makeKey, splitKey, Tag } from "./parts.js";
 export type { Patch, Sums } from "./patch.js";
-export type { CountOptions, QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
+export type { CountByOptions, CountOptions, Group, QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
 export type { CreateTenantOptions, Limit, Limits, PartitionRule, Tenant, TenantLimits } from "./tenants.js";
 export type { Transaction, TransactOptions } from "./transact.js";
 export type { Codec, Entry, Item, Value } from "./value.js";

@@ -70,9 +70,6 @@ export interface Page {
   next_page_token?: string;
 }
 
-/** The first page is small, because the caller may want only the first keys. */
-const FIRST_PAGE_SIZE = 16;
-const PAGE_GROWTH = 8;
 export const PAGE_SIZE = 1000;
 /** The largest page that a shared request returns. */
 export const SHORT_PAGE_SIZE = 128;
@@ -128,8 +125,9 @@ export async function* paged<T>(
   fetchPage: (size: number, token: string | undefined) => Promise<[items: T[], next: string | undefined]>,
 ): AsyncGenerator<T, void> {
   let token: string | undefined;
-  let size = limit <= PAGE_SIZE ? limit : FIRST_PAGE_SIZE;
-  for (let left = limit; left > 0; size = Math.min(PAGE_GROWTH * size, PAGE_SIZE, left)) {
+  // The first page is small, because the caller may want only the first keys.
+  let size = limit <= PAGE_SIZE ? limit : SHORT_PAGE_SIZE;
+  for (let left = limit; left > 0; size = Math.min(PAGE_SIZE, left)) {
     const [items, next] = await fetchPage(size, token);
     yield* items;
     if (!next) return;

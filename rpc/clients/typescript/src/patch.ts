@@ -2,6 +2,7 @@
 
 import { expect, type Rule } from "./arguments.js";
 import { invalid, type PairDBError } from "./errors.js";
+import type { Closed, Having, PathOf, SingleFields, ValueOf } from "./fields.js";
 import { stringify } from "./json.js";
 import type { Value } from "./value.js";
 import { encodeObject, encodeWhere, isPlain, type Where } from "./where.js";
@@ -9,17 +10,27 @@ import { encodeObject, encodeWhere, isPlain, type Where } from "./where.js";
 /**
  * Changes some fields of a JSON object, such as `status` or `address.city`. It has 1 to 64 edits, which must not
  * overlap. Values become JSON without the client's codec. An explicit `undefined` is an error.
+ * With a record's type as `T`, the compiler checks the fields and their values.
  */
-export interface Patch {
+export interface Patch<T = unknown> {
   /** Conditions as in a query. */
-  where?: Where;
-  set?: Readonly<Record<string, Value>>;
-  remove?: readonly string[];
+  where?: Where<T>;
+  set?: unknown extends T ? Readonly<Record<string, Value>> : Closed<SettableFieldsOf<T>>;
+  /** Of a record's type, only optional fields can be removed. */
+  remove?: readonly (unknown extends T ? string : PathOf<Having<SingleFields<T>, undefined>>)[];
   /** Adds exactly, in decimals. A missing field and null count as 0. */
-  add?: Readonly<Record<string, number | bigint>>;
+  add?: unknown extends T ? Readonly<Record<string, number | bigint>> : Closed<NumberFieldsOf<T>>;
   /** Adds one element to each array. A missing field and null count as an empty array. */
-  append?: Readonly<Record<string, Value>>;
+  append?: unknown extends T ? Readonly<Record<string, Value>> : Closed<ArrayFieldsOf<T>>;
 }
+
+// The compiler's errors show these names, as in "'note' does not exist in type 'NumberFieldsOf<Order>'".
+type SettableFieldsOf<T> = { readonly [F in SingleFields<T> as PathOf<F>]?: ValueOf<F> };
+type NumberFieldsOf<T> = { readonly [F in Having<SingleFields<T>, number | bigint> as PathOf<F>]?: number | bigint };
+type ArrayFieldsOf<T> = {
+  readonly [F in Having<SingleFields<T>, readonly unknown[]> as PathOf<F>]?: ElementOf<ValueOf<F>>;
+};
+type ElementOf<V> = unknown extends V ? Value : V extends readonly (infer Element)[] ? Element : never;
 
 /** The new number in each field of `add`: an integer as a bigint, and any other as exact text, such as `"2.10"`. */
 export type Sums = Record<string, bigint | string>;

@@ -1,4 +1,4 @@
-import { checked, expect } from "./arguments.js";
+import { checked, expect, ITERABLE } from "./arguments.js";
 import {
   commit,
   type Committed,
@@ -31,6 +31,11 @@ export interface Transaction {
   /** Reads a key, including this run's own changes. An error ends the transaction even if the function catches it. */
   get(key: string): Promise<Entry | undefined>;
   /**
+   * Reads keys as `get` of each would, but with one request. The result has no absent keys. Values beyond the 4 MiB of
+   * one response are fetched separately. A transaction has at most 1,000 keys.
+   */
+  getMany(keys: Iterable<string> & object): Promise<Map<string, Entry>>;
+  /**
    * Reads a range as `get` reads a key. The transaction commits only if no key has entered, left or changed in the
    * listed part of the range. Values beyond the 4 MiB of one response are fetched separately. If they have changed by
    * then in three runs, `transact` fails with `INVALID_REQUEST`.
@@ -53,7 +58,7 @@ export interface Transaction {
    * If the step fails, `transact` fails as `Client.patch` would, changes nothing, and makes no other run. The new value
    * is unknown until the commit, so a later `get` or `range` of the key fails with `INVALID_REQUEST`.
    */
-  patch(key: string, patch: Patch): void;
+  patch<T = unknown>(key: string, patch: Patch<T>): void;
 }
 
 class Run implements Transaction {
@@ -88,6 +93,12 @@ class Run implements Transaction {
     return this.#read(key);
   }
 
+  getMany(keys: Iterable<string>, ...surplus: unknown[]): Promise<Map<string, Entry>> {
+    this.#check(surplus);
+    const distinct = new Set(Array.from(expect("keys", keys, ITERABLE), (key) => expect("a key", key)));
+    return this.#track(this.#getEach([...distinct]));
+  }
+
   range(range: KeyRange, ...surplus: unknown[]): Promise<Entry[]> {
     this.#check(surplus);
     return this.#track(this.#merge(checked("key range", range)));
@@ -108,6 +119,21 @@ class Run implements Transaction {
     read.catch(() => {}); // The function need not await the read, because end reports the error.
     this.#pending.push(read);
     return read;
+  }
+
+  async #getEach(keys: string[]): Promise<Map<string, Entry>> {
+    const unread = keys.filter((key) => !this.#changes.has(key) && !this.#reads.has(key) && !this.#listed.has(key));
+    if (unread.length > 0) this.#readTogether(unread);
+    const entries = await Promise.all(keys.map((key) => this.get(key)));
+    return new Map(entries.filter((entry) => entry !== undefined).map((entry) => [entry.key, entry]));
+  }
+
+  #readTogether(keys: string[]): void {
+    const response = this.ask({ then: keys.map((key) => ({ get: key })) });
+    for (const [i, key] of keys.entries()) {
+      const read = response.then(({ results }) => (results[i]!.omitted ? this.fetch(key) : results[i]!.entry));
+      this.#reads.set(key, read);
+    }
   }
 
   async #merge(range: KeyRange): Promise<Entry[]> {
@@ -165,9 +191,9 @@ class Run implements Transaction {
     this.#computed.set(key, "increment");
   }
 
-  patch(key: string, patch: Patch, ...surplus: unknown[]): void {
+  patch<T>(key: string, patch: Patch<T>, ...surplus: unknown[]): void {
     this.#check(surplus);
-    this.steps.push(new EncodedPatch(expect("the key", key), checked("edits", patch)));
+    this.steps.push(new EncodedPatch(expect("the key", key), checked("edits", patch as Patch)));
     this.#changes.set(key, undefined);
     this.#computed.set(key, "patch");
   }
@@ -230,9 +256,10 @@ export class Transactor {
     using scope = this.transport.scope(options.signal);
     let conflicts = 0;
     let overtaken = 0;
+    let busy = "the keys";
     const late = () =>
       conflicts > 0
-        ? new PairDBError("CONTENTION", `other transactions kept changing the keys for ${timeout} ms`)
+        ? new PairDBError("CONTENTION", `other transactions kept changing ${busy} for ${timeout} ms`)
         : new PairDBError("DEADLINE_EXCEEDED", `the transaction did not commit within ${timeout} ms`);
     scope.expireIn(timeout, late);
     const rest = () => ({ ...options, timeout: Math.max(scope.left, 1) });
@@ -253,7 +280,11 @@ export class Transactor {
         let valid = then.length === 0 && compare.length <= 1;
         if (!valid && (endTurn || compare.length === 0 || !this.transport.turns.has(key))) {
           if (scope.left < slackOf(timeout)) notApplied(late());
-          const send = (then: Step[]) => commit(this.transport, { compare, then }, rest());
+          const send = async (then: Step[]) => {
+            const verdict = await commit(this.transport, { compare, then }, rest());
+            busy = subjectOf(verdict.failed) ?? busy;
+            return verdict;
+          };
           const committed =
             then.length > 0 ? await send(then).catch((error) => run.refuse(withKey(error, then))) : null;
           valid = committed?.matched ?? (compare.length <= 1 || (await send([]).catch(notApplied)).matched);
@@ -316,6 +347,14 @@ export class Transactor {
 function conflictPause(conflicts: number, run: number, left: number): number {
   const longest = Math.max(100, Math.min(16 * run, left / 16));
   return backoff(conflicts, Math.max(run, 1), longest);
+}
+
+/** Returns the words for what a run has read. A lease has none, because it is lost and not busy. */
+function subjectOf(comparison: Comparison | undefined): string | undefined {
+  if (!comparison || "lease" in comparison) return undefined;
+  if ("key" in comparison) return `the key ${JSON.stringify(comparison.key)}`;
+  const { prefix } = comparison.range;
+  return prefix ? `the keys with the prefix ${JSON.stringify(prefix)}` : undefined;
 }
 
 /** Adds the key to the error of a step, because the caller of `transact` does not know the steps' indexes. */

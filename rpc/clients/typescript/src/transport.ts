@@ -26,6 +26,9 @@ const SILENCE = 3000;
 const BYTES_PER_MILLISECOND = 1000;
 /** How an older coordinator refuses a route, and a kind of step. */
 const UNKNOWN_CALL = /^no such route|^invalid request: proto:.* invalid value for enum field kind/;
+/** How 0.6.0 refuses `countBy`, a field such as `items[].sku`, and a long `in`. Later ones suggest `items[].sku`. */
+const UNKNOWN_TO_0_6 =
+  /unknown field "count_by"|\[\]\.[^"]*" is malformed(?!.*items\[\])|too many values, want at most 32\b/;
 const NO_TENANT = "; the client has no tenant, so it uses the tenant default";
 
 /** The milliseconds between the moments at which bulk jobs retry, and over which each such round is spread. */
@@ -212,9 +215,10 @@ export class Transport {
       if (!reply) return undefined;
       if (reply.follow) coordinators.contention.report(contends, reply.follow);
       if (reply.error?.late_stamp) connections.stamps.pause();
-      if (request.since && UNKNOWN_CALL.test(reply.error?.message ?? "")) {
+      const needed = neededRelease(request, reply.error?.message ?? "");
+      if (needed) {
         if (request.stream) call.tooOld = new Set(call.tooOld).add(coordinator);
-        const message = `the call needs ${request.since}, but ${coordinator.url} is older`;
+        const message = `the call needs ${needed}, but ${coordinator.url} is older`;
         throw new PairDBError("UPGRADE_UNFINISHED", message, { outcome: "not_applied" });
       }
       if (reply.error || reply.status! >= 300) throw rejectionOf(reply, coordinator);
@@ -293,6 +297,12 @@ export function slackOf(timeout: number): number {
 function untilBulkRetry(atLeast: number): number {
   const sinceLast = (Date.now() + atLeast) % BULK_INTERVAL;
   return atLeast + BULK_INTERVAL - sinceLast + Math.random() * BULK_SPREAD;
+}
+
+/** Returns the release that a request needs, if the refusal shows that the coordinator is older. */
+function neededRelease<T>({ since }: Request<T>, refusal: string): string | undefined {
+  if (since && UNKNOWN_TO_0_6.test(refusal)) return "0.7.0";
+  return UNKNOWN_CALL.test(refusal) ? since : undefined;
 }
 
 /** Reports whether a request may be sent again while it is in doubt. */

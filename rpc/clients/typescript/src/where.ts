@@ -2,26 +2,53 @@
 // so that the query would match other keys. The coordinator checks the names of fields and operators.
 
 import { expect, type Rule, tagOf, TEXT } from "./arguments.js";
+import type { Fields, PathOf, Scalar, ValueOf } from "./fields.js";
 
 /** What a field can be compared with. A missing field equals `null`. */
-export type Operand = string | number | bigint | boolean | Date | null;
+export type Operand = Scalar | null;
 
-/** Conditions on one field, all of which must hold. */
-export type Conditions = { readonly [operator in "=" | "!=" | "<" | "<=" | ">" | ">="]?: Operand } & {
-  readonly starts_with?: string;
-  readonly in?: readonly Operand[];
+/** What a value of the type `V` can be compared with. JSON has one kind of number, and a time is text. */
+type OperandFor<V> = unknown extends V
+  ? Scalar
+  : V extends Date
+    ? Date | string
+    : string extends V
+      ? string | Date
+      : number extends V
+        ? number | bigint
+        : bigint extends V
+          ? number | bigint
+          : Extract<V, Scalar>;
+
+/** Conditions on one field, all of which must hold. `V` is what the field can be compared with. */
+export type Conditions<V = Scalar> = { readonly [operator in "=" | "!=" | "<" | "<=" | ">" | ">="]?: V | null } & {
+  readonly starts_with?: V extends string ? string : never;
+  readonly in?: readonly (V | null)[];
 };
 
 /** The result of `op`. It is a class, so that no parsed JSON can pass for it. */
-export class Operators {
+export class Operators<V = Scalar> {
   // This field tells the compiler that no other object will do.
   declare private readonly nominal: never;
+  // This one tells it for which fields the conditions were checked.
+  declare protected readonly operand: V;
 
   constructor(readonly conditions: Conditions) {}
 }
 
-/** Maps fields such as `status`, `address.city` or `tags[]` to a value or to `op(...)`. `undefined` is an error. */
-export type Where = Readonly<Record<string, NonNullable<Operand> | Operators>>;
+/**
+ * Maps fields such as `status`, `address.city`, `tags[]` or `items[].sku` to a value or to `op(...)`. `undefined` is an
+ * error. With a record's type as `T`, the compiler checks the fields and their values.
+ */
+export type Where<T = unknown> = unknown extends T ? Readonly<Record<string, Scalar | Operators>> : FieldsOf<T>;
+
+/** The compiler's errors show this name, as in "'stauts' does not exist in type 'FieldsOf<Order>'". */
+type FieldsOf<T> = {
+  readonly [F in Fields<T> as PathOf<F>]?: OperandFor<ValueOf<F>> | Operators<OperandFor<ValueOf<F>>>;
+};
+
+/** The index hides `V` from inference, so that `op` takes it from its place in a `Where`, and not from its argument. */
+type Expected<V> = unknown extends V ? Scalar : [V][V extends unknown ? 0 : never];
 
 const FIELDS: Rule = ['a plain object such as { status: "open" }', isPlain];
 const CONDITIONS: Rule = ['a plain object, as in op({ ">=": 5000 })', isPlain];
@@ -39,8 +66,8 @@ const BARE: Rule = [
  * @example
  * db.query({ prefix: "order/", where: { status: "open", cents: op({ ">=": 5000 }), assignee: op({ "=": null }) } });
  */
-export function op(conditions: Conditions): Operators {
-  return new Operators({ ...expect("the argument of op", conditions, CONDITIONS) });
+export function op<V = any>(conditions: Conditions<Expected<V>>): Operators<V> {
+  return new Operators({ ...expect("the argument of op", conditions as Conditions, CONDITIONS) });
 }
 
 export function encodeWhere(where: Where): string {

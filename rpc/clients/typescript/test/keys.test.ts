@@ -132,11 +132,11 @@ test("listings have metadata", async () => {
 
 test("the first page of a listing is small", async () => {
   const tenant = await cluster.newTenant();
-  await tenant.putMany(Array.from({ length: 17 }, (_, i) => [`${100 + i}`, i]));
+  await tenant.putMany(Array.from({ length: 129 }, (_, i) => [`${100 + i}`, i]));
   const keys = tenant.keys();
   await keys.next();
-  await tenant.delete("116");
-  assert.equal((await collect(keys)).at(-1), "115");
+  await tenant.deleteMany(["227", "228"]);
+  assert.equal((await collect(keys)).at(-1), "227");
 });
 
 test("batches and ranges exceed one request", async (t) => {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { type Entry, op, type Where } from "../src/index.js";
-import { clocks, cluster, collect, proxied, type Seen } from "./support.js";
+import { clocks, cluster, collect, proxied, type Seen, testdata } from "./support.js";
 
 const db = cluster.connect({ timeout: 120_000 });
 const open = { prefix: "order/", where: { status: "open" } };
@@ -131,4 +131,108 @@ test("a coordinator without queries is named as too old, and still serves the ot
   const [sum] = await Promise.all([client.increment("n"), assert.rejects(client.queryPage(open), tooOld)]);
   assert.equal(sum, 1n);
   await assert.rejects(client.createIndex("order/", ["status"]), tooOld);
+});
+
+const upTo = (length: number, first = 0) => Array.from({ length }, (_, i) => first + i);
+
+test("the groups of all pages are merged and sorted", async () => {
+  const numbers = upTo(80, -40);
+  await db.putMany(numbers.flatMap((n) => ["", ".0"].map((copy) => [`${copy}/${n}`, `{"n":${n}${copy}}`] as const)));
+  const groups = await proxied(shortPages).client.countBy({ prefix: "", fields: ["n", "absent"], scan: true });
+  const want = numbers.map((n) => [[n, null], 2]);
+  assert.deepEqual(groups, want);
+});
+
+test("a group has its integer exactly", async () => {
+  await db.put("a", { n: 2n ** 53n + 1n });
+  assert.deepEqual(await db.countBy({ prefix: "", fields: ["n"], scan: true }), [[[2n ** 53n + 1n], 1]]);
+});
+
+test("too many groups of all pages together are refused", async () => {
+  await db.putMany(upTo(50).map((i) => [`${i}`, { n: upTo(200, 200 * i) }]));
+  const { client } = proxied(shortPages);
+  const all = { prefix: "", fields: ["n[]"], scan: true };
+  assert.equal((await client.countBy(all)).length, 10_000);
+  await db.put("more", { n: [-1] });
+  await assert.rejects(client.countBy(all), { reason: "INVALID_REQUEST", message: /more than 10000 groups/ });
+});
+
+test("a count needs no condition", async () => {
+  await storeOrders();
+  assert.equal(await db.count({ prefix: "order/" }), 50);
+});
+
+test("the error of a missing index ends with its command", async () => {
+  await assert.rejects(db.count(open), { message: /coordinator index create .* status$/ });
+});
+
+test("an offset skips over short pages, also to the end and beyond", async () => {
+  await storeOrders();
+  const { client } = proxied(shortPages);
+  for (const offset of [10, 24, 25, 26]) {
+    const query = { ...open, orderBy: "placed", reverse: true, offset, limit: 200 };
+    const want = evens(25).reverse().slice(offset);
+    assert.deepEqual(placed(await collect(client.query(query))), want);
+    assert.deepEqual(placed((await client.queryPage(query)).entries), want);
+  }
+});
+
+test("an unclear offset is refused", async () => {
+  for (const options of [{}, { orderBy: [] }, { scan: true, cursor: "a" }, { scan: true, offset: -1 }]) {
+    const refusal = { reason: "INVALID_REQUEST", message: /offset/ };
+    await assert.rejects(db.queryPage({ ...open, offset: 1, ...options }), refusal);
+  }
+});
+
+async function storeArticles(...index: string[]): Promise<void> {
+  await cluster.createIndex("article/", index);
+  await db.putMany(upTo(1000).map((i) => [`article/${i}`, { author: i % 250, placed: i }]));
+}
+
+test("a feed of 200 authors is one request", async () => {
+  await storeArticles("author", "placed");
+  const { client, seen } = proxied();
+  const where = { author: op({ in: upTo(200) }) };
+  const feed = await collect(client.query({ prefix: "article/", where, orderBy: "placed", reverse: true, limit: 20 }));
+  assert.deepEqual([placed(feed), seen.length], [upTo(20, 930).reverse(), 1]);
+});
+
+test("a page at an offset receives little more than the first", async () => {
+  await storeArticles("placed");
+  let received = 0;
+  const { client } = proxied(async (pass) => {
+    const response = await pass();
+    const body = await response.arrayBuffer();
+    received += body.byteLength;
+    return new Response(body, response);
+  });
+  const query = { prefix: "article/", orderBy: "placed", limit: 20 };
+  await client.queryPage(query);
+  const first = received;
+  const { entries } = await client.queryPage({ ...query, offset: 900 });
+  assert.deepEqual(placed(entries), upTo(20, 900));
+  assert.ok(received - first <= 1.5 * first, `${received - first} bytes, and ${first} for the first page`);
+});
+
+test("31 entries take one request", async () => {
+  await db.putMany(upTo(31).map((i) => [`comment/${i}`, {}]));
+  const { client, seen } = proxied();
+  const listed = await collect(client.range({ prefix: "comment/" }));
+  const found = await collect(client.query({ prefix: "comment/", scan: true }));
+  assert.deepEqual([listed.length, found.length, seen.length], [31, 31, 2]);
+});
+
+test("a refusal of 0.6.0 names the release that the call needs", async () => {
+  for (const refusal of testdata<object[]>("refusals-0.6.0.json")) {
+    const { client } = proxied(() => Response.json({ status: "error", ...refusal }, { status: 400 }));
+    const tooOld = { reason: "UPGRADE_UNFINISHED", message: /needs 0\.7\.0/ };
+    await assert.rejects(client.countBy({ prefix: "order/", fields: ["status"] }), tooOld);
+  }
+});
+
+test("a mistake is not blamed on the release", async () => {
+  const mistakes: Where[] = [{ "a[].b[]": 1 }, { "a[]..b": 1 }, { a: op({ in: upTo(257) }) }];
+  for (const where of mistakes) {
+    await assert.rejects(db.count({ prefix: "order/", where, scan: true }), { reason: "INVALID_REQUEST" });
+  }
 });

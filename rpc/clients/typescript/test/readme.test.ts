@@ -54,11 +54,15 @@ test("an order has a key from parts, and takes from the stock", async () => {
 });
 
 test("a query finds the open order", async () => {
-  assert.equal(await run(4), "order/17\n1\n");
+  assert.equal(await run(4), "order/17\n1\n[ [ [ 'open' ], 1 ] ]\n[]\n");
+});
+
+test("the calls with a record's type run", async () => {
+  assert.equal(await run(5), "");
 });
 
 test("a second member cannot take the address", async () => {
-  assert.equal(await run(5), "NOT_UNIQUE member/2\n");
+  assert.equal(await run(6), "NOT_UNIQUE member/2\n");
 });
 
 test("the table has each method with its options", () => {
@@ -96,17 +100,17 @@ test("the service works, in at most 25 lines", async () => {
     while (!config.has("config/closed")) await sleep(5);
     await placeOrder("ada", "4", "pear").catch((error) => console.log(error.message));
     await lead(async (token) => (console.log(typeof token), db.close())).catch((error) => console.log(error.reason));`;
-  assert.equal(await run(6, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
+  assert.equal(await run(7, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
 });
 
 test("the copy drops a key that the listing lacks", async () => {
-  assert.equal(await run(7), "Map(1) { 'ticket/2' => 'open' }\n");
+  assert.equal(await run(8), "Map(1) { 'ticket/2' => 'open' }\n");
 });
 
 test("the codec validates and converts", async () => {
-  assert.equal(await run(8), "1815\n");
+  assert.equal(await run(9), "1815\n");
 });
 
 test("the test passes", async () => {
-  assert.match(await run(9), /pass 1/);
+  assert.match(await run(10), /pass 1/);
 });

@@ -153,3 +153,22 @@ test("the use of a transaction after its commit claims no outcome", async () => 
   });
   assert.throws(() => ended.get("a"), claimsNoOutcome(/already returned/));
 });
+
+for (const [want, read] of [
+  ['the key "busy/1"', (tx: Transaction) => tx.get("busy/1")],
+  ['the keys with the prefix "busy/"', (tx: Transaction) => tx.range({ prefix: "busy/" })],
+] as const) {
+  test(`CONTENTION names ${want}`, async (t) => {
+    const move = clocks(t);
+    let runs = 0;
+    async function overtaken(tx: Transaction) {
+      await tx.get("calm");
+      await read(tx);
+      await db.increment("busy/1");
+      tx.put("out", "");
+      runs++;
+      if (runs === 2) move(100_000);
+    }
+    await assert.rejects(db.transact(overtaken, { timeout: 100_000 }), { reason: "CONTENTION", message: RegExp(want) });
+  });
+}

@@ -1,0 +1,59 @@
+// The fields of a record's type, by which the compiler checks queries and patches. `unknown` and `any` check nothing.
+
+export type Scalar = string | number | bigint | boolean | Date;
+
+/** A field's path, with the type of its value. */
+type Field = { path: string; value: unknown };
+
+/** The limit lets a type contain itself. Below it, any path is allowed. */
+type MaxDepth = 5;
+
+/** The union of all fields of `T`. `Depth` has an element for each level above. */
+export type Fields<T, Prefix extends string = "", Depth extends 0[] = []> = T extends object
+  ? { [Name in keyof T & string]: Subtree<`${Prefix}${Name}`, T[Name], [...Depth, 0]> }[keyof T & string]
+  : never;
+
+type Subtree<Path extends string, V, Depth extends 0[]> = { path: Path; value: V } | Below<Path, V, Depth>;
+
+type Below<Path extends string, V, Depth extends 0[]> = unknown extends V
+  ? Unchecked<Path>
+  : V extends Scalar | null | undefined
+    ? never
+    : Depth["length"] extends MaxDepth
+      ? Unchecked<Path>
+      : V extends readonly (infer Element)[]
+        ? Elements<Path, Element, Depth>
+        : Fields<V, `${Path}.`, Depth>;
+
+/** A path has at most one `[]`. */
+type Elements<Path extends string, V, Depth extends 0[]> = Path extends InArray
+  ? never
+  : Subtree<`${Path}[]`, V, Depth>;
+
+type Unchecked<Path extends string> = { path: `${Path}.${string}` | `${Path}[]${string}`; value: unknown };
+
+type InArray = `${string}[]${string}`;
+
+/** The fields that are not in an array. */
+export type SingleFields<T> = Exclude<Fields<T>, { path: InArray }>;
+
+/** The fields among `F` that can have a value of the type `Wanted`. */
+export type Having<F, Wanted> = F extends Field
+  ? unknown extends F["value"]
+    ? F
+    : [Extract<F["value"], Wanted>] extends [never]
+      ? never
+      : F
+  : never;
+
+export type PathOf<F> = F extends Field ? F["path"] : never;
+export type ValueOf<F> = F extends Field ? F["value"] : never;
+
+/** A field of `T` by which a query can be ordered. */
+export type OrderField<T> = unknown extends T ? string : PathOf<Having<SingleFields<T>, Scalar>>;
+
+/** A field of `T` by which a count can be grouped. */
+export type GroupField<T> = unknown extends T ? string : PathOf<Having<Fields<T>, Scalar>>;
+
+/** The compiler lets a type without properties have any. This refuses them instead. */
+export type Closed<Properties> = [keyof Properties] extends [never] ? Record<string, never> : Properties;

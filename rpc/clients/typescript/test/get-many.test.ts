@@ -1,0 +1,51 @@
+import assert from "node:assert/strict";
+import test from "node:test";
+import { cluster, proxied } from "./support.js";
+
+const db = cluster.client;
+
+test("tx.getMany reads in one request, and sees the function's own changes", async () => {
+  await db.putMany({ a: "1", b: "2", c: "3", d: "4" });
+  const { client, seen } = proxied();
+  await client.transact(async (tx) => {
+    tx.put("b", "own");
+    tx.delete("c");
+    const found = await tx.getMany(["d", "absent", "a", "b", "c", "a"]);
+    await tx.get("a");
+    const shown = [...found].map(([key, entry]) => `${key}=${entry.text()}`);
+    assert.deepEqual([shown, seen.length], [["d=4", "a=1", "b=own"], 1]);
+  });
+});
+
+for (const changed of ["present", "absent"]) {
+  test(`the function runs again if a key that tx.getMany found ${changed} is written`, async () => {
+    await db.put("present", "old");
+    let runs = 0;
+    await db.transact(async (tx) => {
+      await tx.getMany(["present", "absent"]);
+      runs++;
+      if (runs === 1) await db.put(changed, "new");
+      tx.put("out", "");
+    });
+    assert.equal(runs, 2);
+  });
+}
+
+test("tx.getMany fetches the values that the response has no room for", async () => {
+  const value = new Uint8Array(3 << 20);
+  await db.putMany({ a: value, b: value });
+  const found = await db.transact((tx) => tx.getMany(["a", "b"]));
+  assert.deepEqual([found.get("a")?.bytes.length, found.get("b")?.bytes.length], [value.length, value.length]);
+});
+
+test("tx.getMany refuses a key whose value the commit computes", async () => {
+  await db.put("doc", {});
+  for (const key of ["doc", "n"]) {
+    const reading = db.transact(async (tx) => {
+      tx.patch("doc", { add: { n: 1 } });
+      tx.increment("n");
+      await tx.getMany(["other", key]).catch(() => {});
+    });
+    await assert.rejects(reading, { reason: "INVALID_REQUEST", message: /is read after its/ });
+  }
+});
