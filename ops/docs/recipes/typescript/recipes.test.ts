@@ -13,6 +13,7 @@ import { fenced, findLeader, lead } from "./leader.js";
 import { placeOrder, relay } from "./outbox.js";
 import { pay } from "./payments.js";
 import { claim, enqueue, finish } from "./queue.js";
+import { type Article, deleteArticle, exportUser, setFavorite, setUp } from "./relations.js";
 import { readTogether, report, runningTotals, saveOrder } from "./report.js";
 import { addJob, type Job, PER_TENANT, PER_WORKER, Worker } from "./workers.js";
 
@@ -314,4 +315,36 @@ test("the next key", async () => {
     assert.equal(await nextKey(db, "k/", key), keys[i]);
     assert.equal(await db.transact((tx) => nextKeyIn(tx, "k/", key)), keys[i]);
   }
+});
+
+async function publish(...articles: string[]): Promise<void> {
+  await setUp(db);
+  await db.putMany(articles.map((title) => [`article/${title}`, { title, favorites: 0 }]));
+}
+
+test("relations: the total counts each favourite once", async () => {
+  await publish("hello");
+  await cluster.loseResponses(3);
+  await Promise.all(["ada", "bob", "cy", "ada"].map((user) => setFavorite(db, user, "hello", true)));
+  for (const user of ["bob", "bob", "dee"]) await setFavorite(db, user, "hello", false);
+  assert.equal((await db.get("article/hello"))?.json<Article>().favorites, 2);
+  assert.equal(await db.count({ prefix: "favorite/", where: { article: "hello" } }), 2);
+});
+
+test("relations: a deleted article loses its many favourites, and gets no new one", async () => {
+  await publish("hello", "other");
+  await db.putMany(Array.from({ length: 1100 }, (_, i) => [`favorite/${i}/hello`, { user: `${i}`, article: "hello" }]));
+  await setFavorite(db, "ada", "other", true);
+  await deleteArticle(db, "hello");
+  await assert.rejects(setFavorite(db, "ada", "hello", true), { reason: "CONDITION_NOT_MET" });
+  assert.deepEqual(await stored("favorite/"), ['favorite/ada/other={"user":"ada","article":"other"}']);
+});
+
+test("relations: an export has only the user's favourites whose articles exist", async () => {
+  await publish("hello", "gone", "other");
+  await db.put("user/ada", { name: "Ada" });
+  for (const article of ["hello", "gone"]) await setFavorite(db, "ada", article, true);
+  await setFavorite(db, "adam", "other", true);
+  await db.delete("article/gone");
+  assert.deepEqual(await exportUser(db, "ada"), { profile: { name: "Ada" }, favorites: ["hello"] });
 });
