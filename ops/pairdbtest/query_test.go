@@ -96,3 +96,104 @@ func TestQueryFindsAMissingFieldByNil(t *testing.T) {
 		}
 	}
 }
+
+// storeDocuments writes the keys d/000, d/001 and so on.
+func storeDocuments(t *testing.T, c *client.Client, n int, document func(i int) string) {
+	values := map[string][]byte{}
+	for i := range n {
+		values[fmt.Sprintf("d/%03d", i)] = []byte(document(i))
+	}
+	must.Succeed(t, c.PutMany(t.Context(), values))
+}
+
+func TestCountByMergesAndSortsTheGroupsOfAllPages(t *testing.T) {
+	t.Parallel()
+	c := pairdbtest.Start(t).NewTenant().Client
+	storeDocuments(t, c, 10_040, func(i int) string { // A page counts at most 10,000 keys.
+		members := []string{`"n":9007199254740993`, `"n":10`, `"n":9`, `"m":1`}[i%4]
+		if i == 10_039 {
+			members = `"n":9.0`
+		}
+		return fmt.Sprintf(`{%s,"items":[{"sku":"a"},{"sku":"a"}]}`, members)
+	})
+
+	q := client.Query{Prefix: "d/", Scan: true}
+	var got []string
+	for _, group := range must.Value(c.CountBy(t.Context(), []string{"n", "items[].sku"}, q))(t) {
+		got = append(got, fmt.Sprintf("%s %d", group.Values, group.Count))
+	}
+	want := []string{`[null "a"] 2509`, `[9 "a"] 2511`, `[10 "a"] 2510`, `[9007199254740993 "a"] 2510`}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestCountByRefusesTooManyGroupsOfAllPages(t *testing.T) {
+	t.Parallel()
+	c := pairdbtest.Start(t).NewTenant().Client
+	long := strings.Repeat("x", 250) // The groups do not fit into one page.
+	storeDocuments(t, c, 41, func(i int) string {
+		tags := make([]string, 250)
+		for j := range tags {
+			tags[j] = fmt.Sprint(i, long, j)
+		}
+		return fmt.Sprintf(`{"i":%d,"tags":%s}`, i, must.Value(json.Marshal(tags))(t))
+	})
+
+	q := client.Query{Prefix: "d/", Scan: true}
+	groups, err := c.CountBy(t.Context(), []string{"tags[]"}, q)
+	if groups != nil || !errors.Is(err, client.ErrInvalidRequest) || !strings.Contains(err.Error(), "CountBy finds") {
+		t.Errorf("got %d groups and the error %v, want the client's refusal", len(groups), err)
+	}
+	q.Where = client.Where{"i": client.Where{"<": 40}}
+	if groups := must.Value(c.CountBy(t.Context(), []string{"tags[]"}, q))(t); len(groups) != 10_000 {
+		t.Errorf("got %d groups, want 10000", len(groups))
+	}
+}
+
+func TestOffsetSkipsKeys(t *testing.T) {
+	t.Parallel()
+	db := pairdbtest.Start(t)
+	db.CreateIndex("d/", "n")
+	c := db.NewTenant().Client
+	storeDocuments(t, c, 40, func(i int) string { return fmt.Sprintf(`{"n":%d}`, -i) })
+
+	for _, q := range []client.Query{{OrderBy: []string{"n"}, Reverse: true}, {Scan: true}} {
+		for offset, want := range map[int]string{1: "[d/001 d/002]", 39: "[d/039]", 40: "[]", 41: "[]"} {
+			q.Prefix = "d/"
+			q.Limit = 2
+			q.Offset = offset
+			page, _, err := c.QueryPage(t.Context(), q, "")
+			var got []string
+			for _, e := range page {
+				got = append(got, e.Key)
+			}
+			if fmt.Sprint(got) != want || err != nil {
+				t.Errorf("%+v: got %v and the error %v, want %s", q, got, err, want)
+			}
+		}
+	}
+}
+
+func TestOffsetIsRefusedWhereItHasNoMeaning(t *testing.T) {
+	t.Parallel()
+	c := pairdbtest.Start(t).NewTenant().Client
+	_, _, negative := c.QueryPage(t.Context(), client.Query{Scan: true, Limit: 1, Offset: -1}, "")
+	_, _, unordered := c.QueryPage(t.Context(), client.Query{Limit: 1, Offset: 1}, "")
+	_, _, continued := c.QueryPage(t.Context(), client.Query{Scan: true, Limit: 1, Offset: 1}, "cursor")
+	_, grouped := c.CountBy(t.Context(), []string{"n"}, client.Query{Scan: true, Offset: 1})
+	for i, err := range []error{negative, unordered, continued, grouped} {
+		if !errors.Is(err, client.ErrInvalidRequest) {
+			t.Errorf("call %d has the error %v, want an invalid request", i, err)
+		}
+	}
+}
+
+func TestErrorOfAMissingIndexEndsWithItsCommand(t *testing.T) {
+	t.Parallel()
+	c := pairdbtest.Start(t).NewTenant().Client
+	_, err := c.Count(t.Context(), client.Query{Prefix: "order/", Where: client.Where{"status": "open"}})
+	if !errors.Is(err, client.ErrIndexNotFound) || !strings.HasSuffix(err.Error(), " order/ status") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -117,6 +117,8 @@ type TransactResult struct {
 	Matched   bool         // Matched is set if all comparisons held.
 	Results   []StepResult // Results has one entry for each operation (Step) that ran.
 	Duplicate bool         // Duplicate is set if an earlier request with the same idempotency key produced this result.
+
+	failedComparison *int32 // failedComparison is the index of the first that did not hold. Release 0.6.0 sends none.
 }
 
 // StepResult is the value that a read in a transaction found. After an increment, Value is the new number as text.
@@ -190,6 +192,7 @@ func (c *Client) Commit(ctx context.Context, req TransactRequest) (TransactResul
 		return TransactResult{}, failed
 	}
 	result := TransactResult{Matched: rpc.response.Matched, Duplicate: rpc.response.IsDuplicate}
+	result.failedComparison = rpc.response.FailedComparison
 	ran := req.Otherwise
 	if result.Matched {
 		ran = req.Then

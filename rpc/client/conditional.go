@@ -70,6 +70,7 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 	call := c.queues.contend(ctx, cmp.Or(req.Tenant, c.opts.Tenant))
 	keys := []string{req.Key}
 	defer func() { call.leave() }()
+	call.busyKey = req.Key
 	read := ReadRequest{Key: req.Key, Tenant: req.Tenant, Level: req.Level, Raw: req.Raw}
 	for round := 1; ; round++ {
 		if (round > 1 || call.mustQueue(keys)) && !call.await(ctx, keys) {

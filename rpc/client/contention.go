@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -51,6 +52,9 @@ type contender struct {
 
 	conflicts int       // conflicts counts how often the call has had to wait for others.
 	runBegan  time.Time // runBegan is the end of the last wait. A pause that counted as a run would feed itself.
+
+	// busyKey or busyPrefix says where the latest conflict was. Both are empty if that is unknown.
+	busyKey, busyPrefix string
 }
 
 // contend begins a call whose context has a deadline. The caller must call leave.
@@ -165,10 +169,27 @@ func (c *contender) giveUp(ctx context.Context) *Error {
 	if c.rounds > 0 || c.held != nil {
 		e.Code = codes.Aborted
 		e.Reason = "CONTENTION"
-		e.Message = "others kept changing the keys"
+		e.Key, e.Message = c.blame()
 		e.kind = ErrConditionNotMet
 	} else if ctx.Err() == nil {
 		e.Message = "too little time was left for the commit"
 	}
 	return e
+}
+
+// blame returns the busy key, if it is known, and the message of a call that gives up.
+func (c *contender) blame() (key, message string) {
+	key = c.busyKey
+	// A call that has only waited behind others has no failed comparison.
+	if key == "" && c.busyPrefix == "" && c.rounds == 0 && len(c.held) == 1 {
+		key = c.held[0]
+	}
+
+	switch {
+	case key != "":
+		return key, fmt.Sprintf("others kept changing the key %q", key)
+	case c.busyPrefix != "":
+		return "", fmt.Sprintf("others kept changing the keys with the prefix %q", c.busyPrefix)
+	}
+	return "", "others kept changing the keys"
 }

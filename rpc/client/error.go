@@ -131,6 +131,7 @@ type Error struct {
 	Step *int
 	// Key is the key of that operation, if it comes from the function of Client.Transact.
 	// After ErrNotUnique, Key is the caller's own key that was refused.
+	// After Client.Transact or Client.Update has given up with ErrContention, Key is the busy key, if it is known.
 	Key string
 	// Fields has the fields of the unique index after ErrNotUnique.
 	Fields []string
@@ -170,6 +171,10 @@ func currentOf(m *coordinatorpb.CurrentValue) *Current {
 
 // Error returns the message of the coordinator and the outcome.
 func (e *Error) Error() string {
+	if e.Is(ErrIndexNotFound) {
+		// The message may end with a command, which people copy to the end of the line.
+		return e.Reason + ": " + e.Message
+	}
 	text := e.Message
 	if e.Reason != "" {
 		text += " (" + e.Reason + ")"

@@ -18,9 +18,9 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/stream"
 )
 
-// A listing begins with a small page, because its caller may want only the first keys.
+// A listing begins with the largest page that the shared stream carries. Its caller may want only the first keys.
 const (
-	firstPageKeys = 16
+	firstPageKeys = stream.PageKeys
 	pageGrowth    = 8
 	keysPerPage   = 1000 // keysPerPage is the largest page of keys that a coordinator returns.
 )

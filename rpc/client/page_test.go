@@ -28,6 +28,7 @@ func TestPageHasEachMethodWithItsFields(t *testing.T) {
 
 	refused := []string{
 		"tx.Increment.Tenant", "tx.Increment.IdempotencyKey", "tx.Patch.Tenant", "tx.Patch.IdempotencyKey",
+		"CountBy.Limit", "CountBy.Offset",
 	}
 	for name, function := range functions {
 		at := slices.IndexFunc(rows, func(row string) bool {

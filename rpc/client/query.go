@@ -6,7 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -20,8 +22,8 @@ import (
 )
 
 // Where maps each field to the value that it must have, or to a Where with the conditions =, !=, <, <=, >, >=, in and
-// starts_with. All must hold. A field is a path such as address.city, or tags[] for any element of an array.
-// Values are encoded as by package encoding/json, so a time.Time or a json.Number is exact.
+// starts_with. All must hold. A field is a path such as address.city, or tags[] or items[].sku for any element of
+// an array. Values are encoded as by package encoding/json, so a time.Time or a json.Number is exact.
 //
 //	Where{"status": Where{"in": []string{"open", "paid"}}, "placed": Where{"<": yesterday}}
 //
@@ -62,6 +64,7 @@ type Query struct {
 	OrderBy []string // OrderBy has the last fields of an index. Without it, the order is not defined.
 	Reverse bool
 	Limit   int  // Limit is the maximum number of keys; 0 means no limit.
+	Offset  int  // Offset skips so many keys, and visits each. It needs OrderBy or Scan, and allows no cursor.
 	Scan    bool // Scan reads all keys of the prefix, and needs no index. It allows no OrderBy.
 }
 
@@ -92,6 +95,9 @@ func (c *Client) QueryPage(ctx context.Context, q Query, cursor string) (entries
 	if q.Limit == 0 {
 		return nil, "", invalid(false, "Limit is 0, want the size of a page")
 	}
+	if q.Offset != 0 && cursor != "" {
+		return nil, "", invalid(false, "the query has an Offset and a cursor, want only one of them")
+	}
 	err = c.queryPages(ctx, q, cursor, false, func(page *coordinatorpb.QueryKeysResponse) (more bool) {
 		entries = append(entries, matchesOf(page)...)
 		next = strings.Clone(page.NextPageToken)
@@ -115,28 +121,134 @@ func (c *Client) Count(ctx context.Context, q Query) (count int, err error) {
 	return count, nil
 }
 
-// queryPages passes the pages of a query to use, up to its limit.
-func (c *Client) queryPages(
-	ctx context.Context, q Query, cursor string, count bool, use func(*coordinatorpb.QueryKeysResponse) (more bool),
-) error {
-	if q.Limit < 0 {
-		return invalid(false, fmt.Sprintf("Limit is %d, want at least 0", q.Limit))
+// Group is the number of keys that have the same values in some fields.
+type Group struct {
+	Values []json.RawMessage // Values has each field's JSON, as one of the keys spells it. A missing field is null.
+	Count  int
+}
+
+// CountBy counts the keys that match for each value of 1 to 3 fields, in the order of the values. One field may have
+// [], and a key then counts once for each distinct element. CountBy visits each key.
+//
+// The result is whole, so q must have no Limit or Offset. CountBy fails with ErrInvalidRequest if a value is an object
+// or an array, and beyond 10,000 groups.
+func (c *Client) CountBy(ctx context.Context, fields []string, q Query) ([]Group, error) {
+	if len(fields) == 0 {
+		return nil, invalid(false, "CountBy has no fields, want 1 to 3")
+	}
+	if q.Limit != 0 || q.Offset != 0 {
+		return nil, invalid(false, "CountBy has a Limit or an Offset, want neither")
+	}
+	request, refusal := q.message()
+	if refusal != nil {
+		return nil, refusal
+	}
+	request.Count = true
+	request.CountBy = fields
+
+	groups := groupsByTerms{}
+	var unmerged error
+	err := c.followPages(ctx, request, 0, func(page *coordinatorpb.QueryKeysResponse) (more bool) {
+		unmerged = groups.merge(page.Groups)
+		return unmerged == nil
+	})
+	if err := cmp.Or(err, unmerged); err != nil {
+		return nil, err
+	}
+	return groups.sorted(), nil
+}
+
+// groupsByTerms adds up the groups of several pages. Terms are equal for equal values, such as 1 and 1.0.
+type groupsByTerms map[string]*Group
+
+func (groups groupsByTerms) merge(page []*coordinatorpb.CountedGroup) error {
+	for _, counted := range page {
+		if known := groups[string(counted.Terms)]; known != nil {
+			known.Count += int(counted.Count)
+			continue
+		}
+		if len(groups) == coord.MaxGroups {
+			return invalid(false, fmt.Sprintf(
+				"CountBy finds more than %d groups, want fewer fields, or a narrower Where", coord.MaxGroups))
+		}
+		group := &Group{Count: int(counted.Count)}
+		if err := json.Unmarshal([]byte(counted.Values), &group.Values); err != nil {
+			return lost(false, true, "the values of a group are no JSON array: "+err.Error())
+		}
+		groups[string(counted.Terms)] = group
+	}
+	return nil
+}
+
+func (groups groupsByTerms) sorted() (all []Group) {
+	for _, terms := range slices.Sorted(maps.Keys(groups)) {
+		all = append(all, *groups[terms])
+	}
+	return all
+}
+
+// message checks a query, and returns what the requests for all its pages have in common.
+func (q *Query) message() (*coordinatorpb.QueryKeysRequest, *Error) {
+	switch {
+	case q.Limit < 0:
+		return nil, invalid(false, fmt.Sprintf("Limit is %d, want at least 0", q.Limit))
+	case q.Offset < 0:
+		return nil, invalid(false, fmt.Sprintf("Offset is %d, want at least 0", q.Offset))
+	case q.Offset > 0 && len(q.OrderBy) == 0 && !q.Scan:
+		return nil, invalid(false, "the query has an offset but no defined order, want an order or a scan")
 	}
 	where, refusal := q.Where.encode()
+	if refusal != nil {
+		return nil, refusal
+	}
+	return &coordinatorpb.QueryKeysRequest{
+		Prefix: q.Prefix, Where: where, OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
+	}, nil
+}
+
+// pageUser gets each page of a query, and reports whether it wants another.
+type pageUser func(*coordinatorpb.QueryKeysResponse) (more bool)
+
+// queryPages passes the pages of a query to use, from its cursor or offset up to its limit.
+func (c *Client) queryPages(ctx context.Context, q Query, cursor string, count bool, use pageUser) error {
+	request, refusal := q.message()
 	if refusal != nil {
 		return refusal
 	}
 
-	left := cmp.Or(q.Limit, math.MaxInt)
-	size := min(cmp.Or(q.Limit, firstPageKeys), keysPerPage)
+	if q.Offset > 0 {
+		// A count transfers no keys, and its token continues the query.
+		request.Count = true
+		err := c.followPages(ctx, request, q.Offset, func(page *coordinatorpb.QueryKeysResponse) (more bool) {
+			cursor = page.NextPageToken
+			return true
+		})
+		// Without a token, no key follows the offset. A request would get the first page.
+		if err != nil || cursor == "" {
+			return err
+		}
+	}
+
+	request.Count = count
+	request.IncludeValues = !count
+	request.PageToken = cursor
+	return c.followPages(ctx, request, q.Limit, use)
+}
+
+// followPages passes a request's page and the following ones to use, up to limit keys. A limit of 0 means no limit.
+func (c *Client) followPages(
+	ctx context.Context, first *coordinatorpb.QueryKeysRequest, limit int, use pageUser,
+) error {
+	cursor := first.PageToken
+	left := cmp.Or(limit, math.MaxInt)
+	size := min(cmp.Or(limit, firstPageKeys), keysPerPage)
 	for {
-		if count {
+		if first.Count {
 			size = coord.MaxScanPage
 		}
-		page := &queryPage{message: &coordinatorpb.QueryKeysRequest{
-			Prefix: q.Prefix, Where: where, OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
-			Count: count, IncludeValues: !count, Limit: int32(min(size, left)), PageToken: cursor,
-		}}
+		page := &queryPage{message: proto.CloneOf(first)}
+		page.message.Limit = int32(min(size, left))
+		page.message.PageToken = cursor
 		if err := page.fetch(ctx, c); err != nil {
 			return err
 		}
@@ -177,10 +289,26 @@ func (p *queryPage) fetch(ctx context.Context, c *Client) *Error {
 	if err == nil {
 		return nil
 	}
-	// A coordinator of release 0.5.0 knows KIND_QUERY only by its number.
-	unknownOnPipeline := err.Code == codes.InvalidArgument && strings.Contains(err.Message, "kind is 7, want")
-	if err.Code == codes.Unimplemented || unknownOnPipeline {
+	return p.explain(err)
+}
+
+// explain replaces the refusal of an older coordinator by an error that names the release that the query needs.
+func (p *queryPage) explain(err *Error) *Error {
+	says := func(text string) bool {
+		return err.Code == codes.InvalidArgument && strings.Contains(err.Message, text)
+	}
+	countsAll := p.message.Count && len(p.message.OrderBy) == 0 && (p.message.Where == "" || p.message.Where == "{}")
+	switch {
+	case err.Code == codes.Unimplemented || says("kind is 7, want"): // Release 0.5.0 has no name for KIND_QUERY.
 		return needsNewerCoordinators("queries", "0.6.0")
+	case says("field 11 of QueryKeysRequest is unknown"):
+		return needsNewerCoordinators("counts by fields", "0.7.0")
+	case says("[].") && says("such as status, address.city or tags[]"): // Later releases give other examples.
+		return needsNewerCoordinators("fields in arrays of objects", "0.7.0")
+	case says("too many values, want at most 32"):
+		return needsNewerCoordinators("over 32 values for in", "0.7.0")
+	case countsAll && err.Is(ErrIndexNotFound) && strings.Contains(err.Message, "an index needs order_by"):
+		return needsNewerCoordinators("counts without a condition or a scan", "0.7.0")
 	}
 	return err
 }

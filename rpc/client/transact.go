@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -35,6 +36,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 		tx := &Tx{client: c, ctx: ctx, read: map[string]Entry{}, changed: map[string]Entry{}}
 		tx.scanned = map[Range][]Entry{}
 		tx.computed = map[string]bool{}
+		tx.call = call
 		mixed, rejection := tx.run(f)
 		if tx.overtaken {
 			overtaken++
@@ -69,6 +71,7 @@ func (c *Client) Transact(ctx context.Context, f func(tx *Tx) error) error {
 			} else if result.Matched {
 				return rejection
 			}
+			tx.noteConflict(result)
 		}
 		if !call.await(ctx, keys) {
 			return call.giveUp(ctx)
@@ -115,7 +118,18 @@ func (tx *Tx) outdated() bool {
 		return false
 	}
 	result, err := tx.client.Commit(tx.ctx, TransactRequest{Compare: tx.request.Compare})
+	tx.noteConflict(result)
 	return err == nil && !result.Matched
+}
+
+// noteConflict remembers which of the run's comparisons has failed, for the error of a call that gives up.
+func (tx *Tx) noteConflict(result TransactResult) {
+	at := result.failedComparison
+	if at != nil && *at >= 0 && int(*at) < len(tx.request.Compare) {
+		failed := tx.request.Compare[*at].message
+		tx.call.busyKey = failed.Key
+		tx.call.busyPrefix = failed.Range.GetPrefix()
+	}
 }
 
 // readKeys returns the keys that the run has read: all of these keys, or only those that the run changes.
@@ -135,6 +149,7 @@ func (tx *Tx) readKeys(all bool) (keys []string) {
 type Tx struct {
 	client  *Client
 	ctx     context.Context
+	call    *contender
 	read    map[string]Entry // In read and changed, a nil Value that is not Omitted is an absent key.
 	changed map[string]Entry
 	scanned map[Range][]Entry
@@ -151,6 +166,59 @@ type Tx struct {
 func (tx *Tx) Get(key string) ([]byte, error) {
 	e, err := tx.entry(key)
 	return bytes.Clone(e.Value), err
+}
+
+// GetMany is like a Get of each key, but reads them in one request. The result does not contain absent keys.
+// Values beyond the 4 MiB of one response are fetched separately. An error ends the transaction.
+func (tx *Tx) GetMany(keys []string) (map[string][]byte, error) {
+	if err := tx.prefetch(keys); err != nil {
+		return nil, err
+	}
+	values := make(map[string][]byte, len(keys))
+	for _, key := range keys {
+		value, err := tx.Get(key)
+		if errors.Is(err, ErrKeyNotFound) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		values[key] = value
+	}
+	return values, nil
+}
+
+// prefetch reads those of the keys that the run does not know yet.
+func (tx *Tx) prefetch(keys []string) error {
+	var reads []Step
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
+		if _, known := tx.known(key); !known {
+			reads = append(reads, Step{Kind: StepRead, Key: key})
+		}
+	}
+	if len(reads) == 0 {
+		return nil
+	}
+	done, err := tx.client.Commit(tx.ctx, TransactRequest{Then: reads})
+	if err != nil {
+		return tx.fail(err)
+	}
+
+	for i, found := range done.Results {
+		key := reads[i].Key
+		switch {
+		case found.Omitted: // The key stays unknown, so that its value and its version come from the same read.
+		case found.Absent:
+			tx.request.Compare = append(tx.request.Compare, IfAbsent(key))
+			tx.read[key] = Entry{Key: key}
+		default:
+			tx.request.Compare = append(tx.request.Compare, IfVersion(key, found.Version))
+			value := append([]byte{}, found.Value...) // An empty value must not be nil, which means absent.
+			tx.read[key] = Entry{
+				Key: key, Value: value, Type: found.Type, ExpiresAt: found.ExpiresAt, Version: found.Version,
+			}
+		}
+	}
+	return nil
 }
 
 func (tx *Tx) known(key string) (Entry, bool) {

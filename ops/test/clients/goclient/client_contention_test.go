@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -120,7 +121,8 @@ func TestContentionLeavesNoDoubt(t *testing.T) {
 						succeeded.Add(1)
 					} else {
 						failed.Add(1)
-						if failure.Outcome == client.InDoubt {
+						unnamed := errors.Is(err, client.ErrConditionNotMet) && failure.Key != "hot"
+						if failure.Outcome == client.InDoubt || unnamed {
 							t.Error(err)
 						}
 					}
@@ -168,4 +170,29 @@ func TestCommitIsNotRepeatedJustBeforeTheDeadline(t *testing.T) {
 			t.Errorf("%v after %d attempts, want contention after one", err, e.updates)
 		}
 	})
+}
+
+func TestContentionNamesWhatIsBusy(t *testing.T) {
+	t.Parallel()
+	for _, busy := range []struct {
+		read         func(*client.Tx) error
+		key, message string
+	}{
+		{addOne("d/hot"), "d/hot", `the key "d/hot"`},
+		{func(tx *client.Tx) error { return errorOf(tx.List(client.Range{Prefix: "d/"})) }, "", `the prefix "d/"`},
+	} {
+		inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+			defer cancel()
+			err := c.Transact(ctx, func(tx *client.Tx) error {
+				defer e.put(t, "d/hot", "1")
+				return errors.Join(addOne("calm")(tx), busy.read(tx), addOne("quiet")(tx))
+			})
+			failed, _ := errors.AsType[*client.Error](err)
+			named := failed != nil && failed.Key == busy.key && strings.Contains(failed.Message, busy.message)
+			if !errors.Is(err, client.ErrContention) || !named {
+				t.Errorf("got %#v, want contention on %s", err, busy.message)
+			}
+		})
+	}
 }

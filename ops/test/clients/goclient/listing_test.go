@@ -113,7 +113,7 @@ func TestList(t *testing.T) {
 		if _, err := collect(ctx, c, client.ListRequest{}); err != nil {
 			t.Error(err)
 		}
-		if asked := l.reset(nil); asked[0].Limit != 16 || asked[1].Limit != 128 || asked[3].Limit != 1000 {
+		if asked := l.reset(nil); asked[0].Limit != 128 || asked[1].Limit != 1000 || asked[3].Limit != 1000 {
 			t.Errorf("the pages do not grow from a small one: %+v", asked)
 		}
 
