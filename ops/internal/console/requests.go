@@ -65,6 +65,8 @@ func (q *Request) outcome() (name string, failed bool) {
 		return "client left", false
 	case q.Code == "ResourceExhausted":
 		return "rejected", false
+	case q.Code == "NotFound": // An absent key is a correct response, which is here only because it was slow.
+		return "slow", false
 	}
 	return q.Code, true
 }

@@ -56,6 +56,7 @@ func TestOutcomesOfRequests(t *testing.T) {
 		failed bool
 	}{
 		{"OK", nil, "slow", false},
+		{"NotFound", coord.ErrKeyNotFound, "slow", false},
 		{"Canceled", nil, "client left", false},
 		{"DeadlineExceeded", left, "client left", false},
 		{"DeadlineExceeded", coord.ErrDeadlineExceeded, "DeadlineExceeded", true},

@@ -1,4 +1,5 @@
 // A query as a command line for a POSIX shell.
+import { countsAll } from './conditions.js';
 import { invisible } from './dom.js';
 
 // The command cuts a condition at its first operator, and trims the field.
@@ -22,6 +23,7 @@ export function commandOf({ tenant, prefix, conditions, orderBy, reverse, scan }
     ...(orderBy.length ? ['-order-by', orderBy.join(',')] : []),
     ...(reverse ? ['-reverse'] : []),
     ...(scan ? ['-scan'] : []),
+    ...(countsAll({ conditions, orderBy, scan }) ? ['-count'] : []),
     // The command would take such an operand for a flag, or would trim it.
     ...(operands.some((word) => /^$|^[\s-]|\s$/.test(word)) ? ['--'] : []),
     ...operands,

@@ -40,3 +40,6 @@ export function whereOf(conditions) {
   const testsOf = (field) => conditions.filter((c) => c.field === field).map((c) => `"${c.operator}":${c.json}`);
   return `{${fields.map((field) => `${JSON.stringify(field)}:{${testsOf(field).join(',')}}`).join(',')}}`;
 }
+
+// countsAll reports whether a question has nothing by which an index could list keys. Any index can still count them.
+export const countsAll = ({ conditions, orderBy, scan }) => !conditions.length && !orderBy.length && !scan;

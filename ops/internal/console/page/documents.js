@@ -1,7 +1,7 @@
 // The fields of JSON documents. A field's value stays JSON text, because decoding it would round large numbers.
 import { isJSON, tokensOf } from './json.js';
 
-const maxDocumentLength = 1 << 20, maxColumns = 20, maxSuggestions = 200;
+const maxDocumentLength = 1 << 20, maxColumns = 20, maxSuggestions = 200, maxShortText = 100;
 
 // fieldsOf maps the names of a JSON object to their values. It returns undefined for any other or a very long text.
 export function fieldsOf(text) {
@@ -22,12 +22,17 @@ export function fieldsOf(text) {
   return fields;
 }
 
-// withFields returns the keys of a response, each with its metadata, and with its fields if it is a document.
+// withFields returns the keys of a response, each with its metadata, and with its fields if it is a document,
+// or its text if that is short.
 export const withFields = ({ keys, metadata, values, types }) => (keys ?? []).map((key, i) => {
   // A Redis hash arrives as JSON too, but matches no query.
   const mayBeDocument = values?.[i] && (types?.[i] ?? 'string') === 'string';
-  return { key, ...metadata?.[i], fields: mayBeDocument ? fieldsOf(decode(values[i])) : undefined };
+  const text = mayBeDocument ? decode(values[i]) : '';
+  return { key, ...metadata?.[i], fields: fieldsOf(text), text: isShortText(text) ? text : undefined };
 });
+
+// Bytes that are no UTF-8 were decoded as U+FFFD.
+const isShortText = (text) => text.length <= maxShortText && /^[^\p{Cc}\uFFFD]+$/u.test(text);
 
 function decode(base64) {
   // Such a value is not worth the time to decode it.
@@ -46,17 +51,36 @@ export function commonFields(entries) {
   return [...counts.keys()].filter((name) => 2 * counts.get(name) >= documents.length).slice(0, maxColumns);
 }
 
-// queryFields returns fields of the documents as a query names them, such as status, address.city and tags[].
+// queryFields returns fields of the documents as a query names them, such as status, address.city, tags[] and
+// items[].sku.
 export function queryFields(entries) {
   const paths = new Set();
   const add = (fields, parent) => {
     for (const [name, value] of fields ?? []) {
       // A query cannot name a field with these characters.
       if (paths.size >= maxSuggestions || !/^[^.[\]\p{Cc}]{1,256}$/u.test(name)) continue;
-      if (value[0] === '{' && !parent) add(fieldsOf(value), `${name}.`);
-      else if (value[0] !== '{') paths.add(parent + name + (value[0] === '[' ? '[]' : ''));
+      if (value[0] === '{') {
+        if (!parent) add(fieldsOf(value), `${name}.`);
+      } else if (value[0] !== '[') {
+        paths.add(parent + name);
+      } else if (!parent.includes('[]')) { // A field has at most one [].
+        if (value[1] === '{') add(fieldsOf(firstObjectOf(value)), `${parent}${name}[].`);
+        else paths.add(`${parent}${name}[]`);
+      }
     }
   };
   for (const { fields } of entries) add(fields, '');
   return [...paths];
+}
+
+// firstObjectOf returns the text of the object with which a JSON array begins.
+function firstObjectOf(array) {
+  let depth = 0, object = '';
+  for (const token of tokensOf(array).slice(1)) {
+    object += token;
+    if (token === '{') depth++;
+    if (token === '}') depth--;
+    if (depth === 0) break;
+  }
+  return object;
 }

@@ -1,7 +1,7 @@
 // Runs a query: it fills one page, and then counts the other matches. Both take any number of requests, so a run
 // can be stopped between any two, and goes on from there.
 import { api, read } from './api.js';
-import { whereOf } from './conditions.js';
+import { countsAll, whereOf } from './conditions.js';
 import { withFields } from './documents.js';
 import { firstPage, pageSize } from './pages.js';
 
@@ -50,11 +50,12 @@ export class Query {
 
   async #fillPage(signal) {
     const { page, total } = this, limit = pageSize - page.entries.length;
-    const response = await this.#ask(page, { include_values: true, limit }, signal);
+    const listsApart = countsAll(this.question), scan = this.question.scan || listsApart;
+    const response = await this.#ask(page, { include_values: true, limit, scan }, signal);
     // A count that has got exactly this far need not read the same keys again. But a full page of a scan has visited
     // keys beyond its token, which would be counted twice.
     const hasReadAhead = this.question.scan && response.count >= limit && !!response.next_page_token;
-    if (!total.ended && total.token === page.token && !hasReadAhead) advance(total, response);
+    if (!listsApart && !total.ended && total.token === page.token && !hasReadAhead) advance(total, response);
     advance(page, response);
     page.entries.push(...withFields(response));
     return response;
@@ -74,7 +75,7 @@ export class Query {
     const headers = { 'Content-Type': 'application/json' };
     const response = await read(api(tenant, 'query'), { method: 'POST', headers, body, signal });
     signal.throwIfAborted();
-    this.index = response.index ?? '';
+    this.index = response.index || this.index;
     return response;
   }
 }

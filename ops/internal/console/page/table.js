@@ -6,6 +6,7 @@ const table = $('keys'), maxCellLength = 200;
 
 // Each fact has its title, and a function that returns a key's cell.
 const size = ['size', (e) => (e.version ? bytes(e.size) : '–')];
+const valueOrSize = ['value', (e) => (e.text ? textCell(e.text) : size[1](e))];
 const expiry = ['expires in', (e) => timeLeft(e.expires_at_ms)];
 const change = ['changed', (e) => (e.updated_at ? moment(e.updated_at) : '–')];
 
@@ -15,7 +16,8 @@ const isNumber = (json) => /^[-\d]/.test(json);
 // showKeys fills the table. place has the functions folderLink, keyLink and label, each of which takes a stored name.
 export function showKeys(place, folders, entries) {
   const fields = commonFields(entries), expires = entries.some((e) => e.expires_at_ms);
-  const facts = fields.length ? [...(expires ? [expiry] : []), change] : [size, expiry, change];
+  const content = entries.some((e) => e.text) ? valueOrSize : size;
+  const facts = fields.length ? [...(expires ? [expiry] : []), change] : [content, expiry, change];
   table.className = fields.length ? 'documents' : 'compact';
   table.tHead.rows[0].replaceChildren(
     element('th', { class: 'long' }, 'name'),
@@ -41,6 +43,8 @@ function fieldTitle(name, entries) {
   const numeric = values.length > 0 && values.every(isNumber);
   return element('th', { class: numeric ? 'field number' : 'field' }, shorten(name.trim() ? name : `"${name}"`));
 }
+
+const textCell = (text) => element('span', { class: 'short-text', title: visible(text) }, visible(text));
 
 function valueCell(json) {
   if (json === undefined) return '';

@@ -46,6 +46,10 @@ func TestDocumentsAreATable(t *testing.T) {
 	values["plain/1"] = "text"
 	values["plain/2"] = "[1]"
 	values["plain/3"] = `{"a":1}`
+	values["short/binary"] = "\x00\x01"
+	values["short/counter"] = "42"
+	values["short/long"] = strings.Repeat("x", 101)
+	values["short/markup"] = markup
 	values["large/1"] = strings.Repeat("x", 100_000)
 	d := newDesk(t, values)
 
@@ -96,7 +100,14 @@ func TestDocumentsAreATable(t *testing.T) {
 
 	t.Run("a folder with few documents stays a list", func(t *testing.T) {
 		d.open(t, "plain/")
-		d.shows(t, "#keys th", "name", "size", "expires in", "changed")
+		d.shows(t, "#keys th", "name", "value", "expires in", "changed")
+	})
+
+	t.Run("a list shows short texts, and the size of other values", func(t *testing.T) {
+		d.open(t, "short/")
+		d.shows(t, "#keys td:nth-child(2)", "2 B", "42", "101 B", markup)
+		d.hasNoMarkup(t)
+		inspect(t, d.ctx, "short-texts")
 	})
 
 	t.Run("a folder of large values is listed without them", func(t *testing.T) {

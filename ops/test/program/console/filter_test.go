@@ -63,6 +63,8 @@ func TestFilterBar(t *testing.T) {
 	values["item/b"] = `{"n":9007199254740993,"code":42,"tags":["x","y"],"at":{"city":"Oslo"}}`
 	values["item/c"] = `{"n":0.1,"code":"042","done":true}`
 	values["item/d"] = `{"n":0.10000000000000000001,"code":""}`
+	values["order/a"] = `{"items":[{"sku":"fig","sizes":[1]},{"sku":"plum"}],"tags":["x"]}`
+	values["order/b"] = `{"items":[{"sku":"fig"}]}`
 	values[hostileFolder+"a"] = fmt.Sprintf(`{"it's $x!":%s,"__proto__":"a\u202eb","a=b":1}`, asJSON(hostileText))
 	values[hostileFolder+"b"] = `{}`
 	d := newDesk(t, values)
@@ -111,6 +113,20 @@ func TestFilterBar(t *testing.T) {
 		d.shows(t, "#keys a", numbers(1, 50, 1)...)
 	})
 
+	t.Run("without a condition, all documents are counted", func(t *testing.T) {
+		d.open(t, "ticket/")
+		d.filter(t)
+		says(t, d.ctx, "#count", "120 matches · by the index")
+		d.shows(t, "#keys a", numbers(1, 50, 1)...)
+		d.shows(t, "#command", "coordinator query -tenant shop -count ticket/")
+	})
+
+	t.Run("fields in arrays of objects are suggested", func(t *testing.T) {
+		d.open(t, "order/")
+		waitFor(t, d.ctx, `[...document.getElementById('field-names').options].map((o) => o.value).join() ===
+			'items[].sku,tags[]'`)
+	})
+
 	t.Run("without an index, a scan is offered", func(t *testing.T) {
 		d.open(t, "ticket/")
 		d.fill(t, "#query [name=order]", "priority")
@@ -144,6 +160,8 @@ func TestFilterBar(t *testing.T) {
 			{"item/", condition{"tags[]", "=", "y"}, "b"},
 			{"item/", condition{"at.city", "in", `["Biel, BE", "Bern"]`}, "a"},
 			{"item/", condition{"code", "=", "{}"}, ""},
+			{"item/", condition{"code", "in", strings.Repeat("1, ", 255) + "42"}, "b"},
+			{"order/", condition{"items[].sku", "=", "plum"}, "a"},
 			{hostileFolder, condition{"it's $x!", "=", hostileText}, "a"},
 			{hostileFolder, condition{"__proto__", "=", "a\u202eb"}, "a"},
 		} {
