@@ -1,11 +1,16 @@
 package cli
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
+	"math"
 	"regexp"
 	"strings"
+	"unicode"
+	"unicode/utf16"
 
 	"github.com/urfave/cli/v3"
 
@@ -18,6 +23,7 @@ type queryCommand struct {
 	query   client.Query
 	orderBy string
 	count   bool
+	countBy []string
 }
 
 func (g *queryCommand) command() *cli.Command {
@@ -28,6 +34,7 @@ func (g *queryCommand) command() *cli.Command {
 
   coordinator query order/ 'status="open"' -order-by placed -reverse -limit 20
   coordinator query order/ 'cents>=5000' 'tags[] in ["gift"]' -scan -count
+  coordinator query order/ -scan -count -by status -by 'items[].sku'
 
 The operators are =, !=, <, <=, >, >=, in and starts_with. A tab and the value
 follow each key. With -json, each line is an object, as in: keys -json -values`,
@@ -35,7 +42,16 @@ follow each key. With -json, each line is an object, as in: keys -json -values`,
 			stringFlag(&g.orderBy, "order-by", "order by these `FIELDS`, with commas between"),
 			boolFlag(&q.Reverse, "reverse", "reverse the order"),
 			limitFlag(&q.Limit),
+			&cli.IntFlag{
+				Name: "offset", Destination: &q.Offset, HideDefault: true,
+				Usage:     "skip this `NUMBER` of keys; needs -order-by or -scan",
+				Validator: between(0, math.MaxInt, "must not be negative"),
+			},
 			boolFlag(&g.count, "count", "print only the number of keys"),
+			&cli.GenericFlag{
+				Name: "by", Value: (*texts)(&g.countBy),
+				Usage: "with -count: count for each value of this `FIELD`; can be repeated",
+			},
 			boolFlag(&q.Scan, "scan", "read all keys of the prefix, instead of an index")),
 		Action: g.run,
 	}
@@ -43,6 +59,9 @@ follow each key. With -json, each line is an object, as in: keys -json -values`,
 
 func (g *queryCommand) run(ctx context.Context, cmd *cli.Command) (err error) {
 	q := g.query
+	if err := g.checkFlags(); err != nil {
+		return err
+	}
 	q.Prefix = args(cmd)[0]
 	if q.Where, err = parseConditions(args(cmd)[1:]); err != nil {
 		return err
@@ -65,11 +84,72 @@ func (g *queryCommand) run(ctx context.Context, cmd *cli.Command) (err error) {
 		g.listRequest = client.ListRequest{Values: true, Metadata: g.out.json}
 		return g.printEntries(c.Query(ctx, q))
 	}
+	if len(g.countBy) > 0 {
+		groups, err := c.CountBy(ctx, g.countBy, q)
+		if err != nil {
+			return err
+		}
+		return g.printGroups(groups)
+	}
 	count, err := c.Count(ctx, q)
 	if err != nil {
 		return err
 	}
 	return g.out.object(count, fmt.Sprintln(count))
+}
+
+func (g *queryCommand) checkFlags() error {
+	q := &g.query
+	switch {
+	case len(g.countBy) > 0 && !g.count:
+		return wrongUsage("-by needs -count")
+	case len(g.countBy) > 0 && (q.Limit > 0 || q.Offset > 0):
+		return wrongUsage("-by counts all keys that match; leave out -limit and -offset")
+	case q.Offset > 0 && g.orderBy == "" && !q.Scan:
+		return wrongUsage("-offset needs -order-by or -scan")
+	}
+	return nil
+}
+
+func (g *queryCommand) printGroups(groups []client.Group) error {
+	out := bufio.NewWriter(g.out.stdout)
+	for _, group := range groups {
+		if err := g.printGroup(out, group); err != nil {
+			return fmt.Errorf("print a group: %w", err)
+		}
+	}
+	return out.Flush()
+}
+
+// printGroup prints the values of a group and its count in one line.
+func (g *queryCommand) printGroup(w io.Writer, group client.Group) error {
+	if g.out.json {
+		return json.NewEncoder(w).Encode(struct {
+			Values []json.RawMessage `json:"values"`
+			Count  int               `json:"count"`
+		}{group.Values, group.Count})
+	}
+	line := ""
+	for _, value := range group.Values {
+		line += printableJSON(value) + "\t"
+	}
+	_, err := fmt.Fprintf(w, "%s%d\n", line, group.Count)
+	return err
+}
+
+// printableJSON escapes the characters of a JSON value that a terminal would hide or obey.
+func printableJSON(value json.RawMessage) string {
+	var text strings.Builder
+	for _, r := range string(value) {
+		if unicode.IsGraphic(r) {
+			text.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&text, `\u%04x`, unit)
+		}
+	}
+	return text.String()
 }
 
 // parseConditions reads conditions such as cents>=5000. The coordinator checks their fields and values.

@@ -58,7 +58,7 @@ func takesNumber(f cli.Flag) bool {
 // TestDataCommandsRefuseZero finds the flags in the tree of commands, so that a new flag is tested, too.
 func TestDataCommandsRefuseZero(t *testing.T) {
 	// With these flags, 0 is the number, and does not stand for "all", "never" or a default.
-	literal := []string{"incr -min", "incr -max", "top -limit"}
+	literal := []string{"incr -min", "incr -max", "top -limit", "query -offset"}
 	required := map[string][]string{"token": {"-dev", t.TempDir(), "-tenant", "shop"}}
 
 	check := func(c *cli.Command, path []string) {

@@ -99,6 +99,8 @@ func (p Problem) String() string {
 	switch {
 	case p.Reason == "":
 		return p.Message
+	case p.Reason == "INDEX_NOT_FOUND": // The message may end with a command, which is copied to the end of the line.
+		return p.Reason + ": " + p.Message
 	case p.Outcome == "":
 		return fmt.Sprintf("%s (%s)", p.Message, p.Reason)
 	case p.Outcome == "not_applied":
