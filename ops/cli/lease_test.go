@@ -94,6 +94,21 @@ func TestLeaseRunStopsTheCommand(t *testing.T) {
 			"it had no effect)\n")
 }
 
+func TestLeaseRunFailsOnALateGrant(t *testing.T) {
+	const ttl = 100 * time.Millisecond
+	addr := (&server{other: func(q any) (any, error) {
+		if _, ok := q.(*pb.AcquireLeaseRequest); !ok {
+			return &pb.GetLeaseResponse{}, nil // The client looks for a lease to give back.
+		}
+		time.Sleep(ttl)
+		return &pb.AcquireLeaseResponse{FencingToken: 42}, nil
+	}}).start(t)
+	o := run(t, addr, "", "lease", "run", "-ttl", ttl.String(), "n", "--", "echo", "never")
+	if o.code == 0 || o.out != "" || !strings.Contains(o.stderr, "granted too late") {
+		t.Errorf("%+v", o)
+	}
+}
+
 func TestExitCodeOfConditions(t *testing.T) {
 	for reason, code := range map[string]int{"CONDITION_NOT_MET": 4, "OUT_OF_BOUNDS": 4, "NOT_A_NUMBER": 1} {
 		addr := (&server{other: func(any) (any, error) {

@@ -114,7 +114,10 @@ func (l *Lease) await(ctx context.Context, req *LeaseRequest) (leaseCall, *Error
 		acquired, err := l.send(ctx, request)
 		l.client.acquisitions.waits.Add(-1)
 		if err == nil && momentOf(acquired.sent.Add(l.usable)).left() <= 0 {
-			err = timedOut(true, true, nil) // The response came so late that another holder may have the lease by now.
+			// Another holder may have the lease by now.
+			err = timedOut(true, true, nil)
+			err.Message = "the lease was granted too late to be of use"
+			err.Reason = "DEADLINE_EXCEEDED" // Without a reason, the command line would blame a missing response.
 		}
 		l.doubted = l.doubted || (err != nil && err.Outcome == InDoubt)
 		if err == nil || !req.Wait || ctx.Err() != nil || !worthWaiting(err) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -104,12 +105,38 @@ func TestLeaseThatIsGrantedTooLateIsAnError(t *testing.T) {
 		_, err := c.Lease(t.Context(), request)
 		e, ok := errors.AsType[*goclient.Error](err)
 		if !ok || !errors.Is(e, goclient.ErrDeadlineExceeded) || e.Outcome != goclient.InDoubt {
-			t.Errorf("got %v, want a timeout in doubt", err)
+			t.Fatalf("got %v, want a timeout in doubt", err)
+		}
+		if !strings.Contains(e.Message, "granted too late") {
+			t.Errorf("the error says %q", e.Message)
 		}
 
 		c.Close()
 		if holder := a.holder(); holder != "" {
 			t.Errorf("%s has the lease", holder)
+		}
+	})
+}
+
+func TestLeaseWaiterAsksAgainAfterALateGrant(t *testing.T) {
+	withLeaseSites(t, settings{}, func(t *testing.T, a, _ *leaseSite) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		late := 0
+		countLate := func(reason error) {
+			if strings.Contains(reason.Error(), "granted too late") {
+				late++
+			}
+			if late == 2 {
+				cancel()
+			}
+		}
+
+		_, err := goClient(t, a.distant()).Lease(ctx, goclient.LeaseRequest{
+			Name: leaseName, TTL: time.Hour, Margin: time.Hour - 100*time.Millisecond, Wait: true, OnWait: countLate,
+		})
+		if err == nil || late != 2 {
+			t.Errorf("got %v after %d late grants, want an error after 2", err, late)
 		}
 	})
 }
