@@ -27,11 +27,11 @@ func (c *Cluster) Converge() {
 	})
 }
 
-// awaitCleanup waits until no node keeps a copy of a key of which it is no replica.
-func (c *Cluster) awaitCleanup() {
-	c.Eventually("the former replicas drop their copies", func() error {
+// awaitMajorities waits until each key is on a majority of its replicas, and on no other node.
+func (c *Cluster) awaitMajorities() {
+	c.Eventually("each key is on a majority of its replicas, and nowhere else", func() error {
 		c.Refresh()
-		return c.checkCopies(onlyOnReplicas)
+		return c.checkCopies(onMajority)
 	})
 }
 
@@ -50,6 +50,10 @@ type keyCopies map[string]coord.Ballot
 func converged(replicas []string, held keyCopies) bool {
 	versions := slices.Compact(slices.Collect(maps.Values(held)))
 	return len(versions) == 1 && len(held) == len(replicas) && onlyOnReplicas(replicas, held)
+}
+
+func onMajority(replicas []string, held keyCopies) bool {
+	return len(held) >= coord.Majority(len(replicas)) && onlyOnReplicas(replicas, held)
 }
 
 func onlyOnReplicas(replicas []string, held keyCopies) bool {

@@ -319,7 +319,7 @@ func TestWatch_LosesNoChangeInARegrouping(t *testing.T) {
 		}
 		// A replica that knows the next ring refuses the late copy of an acknowledged write.
 		// Without hints, that replica stays stale.
-		c.VerifyWithoutHealing()
+		c.VerifyMajorities()
 	}}.run(t)
 }
 

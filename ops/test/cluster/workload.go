@@ -86,25 +86,18 @@ func (c *Cluster) Requests() (succeeded, failed int64) {
 
 // Verify stops the clients, ends all faults, waits until the replicas converge,
 // and checks what the workloads observed.
-func (c *Cluster) Verify() {
+func (c *Cluster) Verify() { c.verifyAfter(c.Converge) }
+
+// VerifyMajorities is like Verify, for a cluster without hints and anti-entropy. A replica may stay stale there, but a
+// majority must hold each key, and a former replica must drop its copies.
+func (c *Cluster) VerifyMajorities() { c.verifyAfter(c.awaitMajorities) }
+
+func (c *Cluster) verifyAfter(settle func()) {
 	c.Stop()
 	c.Heal()
-	c.Converge()
+	settle()
 	c.Recount()
-	c.verifyResponses()
-}
 
-// VerifyWithoutHealing is like Verify, for a cluster without hints and anti-entropy. A replica may stay stale there,
-// but a former replica must still drop its copies.
-func (c *Cluster) VerifyWithoutHealing() {
-	c.Stop()
-	c.Heal()
-	c.awaitCleanup()
-	c.Recount()
-	c.verifyResponses()
-}
-
-func (c *Cluster) verifyResponses() {
 	for _, check := range c.clients.checks {
 		check()
 	}
