@@ -75,6 +75,9 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 	case "create":
 		_, err := db.Create(ctx, r.Key, []byte(r.Value))
 		return drivers.Reply{}, err
+	case "patch":
+		_, err := db.Patch(ctx, client.PatchRequest{Key: r.Key, Add: map[string]any{"visits": 1}})
+		return drivers.Reply{}, err
 	case "keys":
 		var names []string
 		for e, err := range db.List(ctx, client.ListRequest{After: r.Key, Delimiter: r.Value}) {

@@ -11,10 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/drivers"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 func TestScenarios(t *testing.T) {
@@ -50,6 +52,7 @@ func playAll(t *testing.T, c *harness.Cluster, clients []*driver, proxied bool) 
 		"full quota":    fullQuota,
 		"lost lease":    lostLease,
 		"renamed key":   renamedKey,
+		"patch":         patch,
 	} {
 		all.Go(func() { play(name, func(t *testing.T, g *group) { g.each(t, scenario) }) })
 	}
@@ -91,6 +94,21 @@ func lostResponse(t *testing.T, s *session) {
 	lose("order", func() drivers.Reply {
 		return next(s.start(drivers.Request{Op: "create", Key: "order", Value: "apples"}, 1))
 	})
+}
+
+// A patch works, or says what it needs if .ci/clients has started coordinators of release 0.6.0.
+func patch(t *testing.T, s *session) {
+	s.do(t, drivers.Request{Op: "create", Key: "page", Value: "{}"})
+	r := next(s.start(drivers.Request{Op: "patch", Key: "page"}, 1))
+
+	status := must.Value(s.admin.GetUpgradeStatus(t.Context(), &pb.GetUpgradeStatusRequest{}))(t)
+	if status.GetClusterVersion() >= uint32(coord.ClusterVersion7) {
+		must.Succeed(t, r.Err())
+		return
+	}
+	if !r.Rejected("UPGRADE_UNFINISHED") || !strings.Contains(r.Error, "0.7.0") {
+		t.Errorf("got %+v, want a refusal that names release 0.7.0", r)
+	}
 }
 
 // Every atomic listing shows a key exactly once while transactions rename the key.

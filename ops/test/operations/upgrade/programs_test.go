@@ -41,7 +41,7 @@ const workers = 12
 // TestUpgrade replaces every process in a random order, goes back, replaces them again, and
 // finishes the upgrade. No operation fails, and the history is linearizable. At the end,
 // ordered listings have the keys that any mix of builds has stored, and a backup is one moment.
-// A query is either refused or right, and an index can be created only after the finish.
+// Queries by an index are right throughout, and a unique index can be created only after the finish.
 // A watch over all tenants outlasts the rollback, and misses nothing.
 func TestUpgrade(t *testing.T) {
 	from := *oldProgram
@@ -66,14 +66,15 @@ func TestUpgrade(t *testing.T) {
 	awaitHealth(c)
 	before := status(c).GetClusterVersion()
 	store(t, c.Endpoint)
+	storeDocuments(c.Endpoint)
 	// Every retry must take effect once, whichever build has recorded the first attempt.
 	l := harness.NewLoad(t)
 	all := c.All().Client(client.Options{IdempotentWrites: true})
 	registers := slices.Repeat([]harness.Step{l.Registers(all, 500)}, 8)
-	l.Run(workers, 0, append(registers, l.Increments(all), l.AutomaticIncrements(all), l.Transfers(all, 200))...)
+	others := []harness.Step{l.Increments(all), l.AutomaticIncrements(all), l.Transfers(all, 200), queries(t, all)}
+	l.Run(workers, 0, append(registers, others...)...)
 	listed := &listing{t: t, client: all}
 	listed.add()
-	storeOrders(t, all)
 	copied := &feed{t: t, client: all, written: map[string]bool{}}
 	share := *operations/(4*processes*workers) + 1
 	roll := func(what, program string, after func(replaced int)) {
@@ -87,19 +88,19 @@ func TestUpgrade(t *testing.T) {
 		}
 		t.Logf("%s: %d operations so far", what, l.Done.Load())
 	}
-	checkQueries := func() {
+	checkNewCalls := func() {
 		for _, m := range c.Coordinators {
 			if slices.Contains(m.Launcher, to) {
-				checkOnlyScans(m)
+				checkBeforeFinish(m)
 			} else {
-				checkNoQueries(m)
+				checkOldCoordinator(m)
 			}
 		}
 	}
 	// A finish in a mixed cluster must change nothing, or the rollback would fail.
 	rejected := func(replaced int) {
-		if before < uint32(coord.ClusterVersion6) {
-			checkQueries()
+		if before < uint32(coord.ClusterVersion7) {
+			checkNewCalls()
 		}
 		if s := status(c); replaced < processes && s.GetTargetClusterVersion() > before {
 			_, stderr, code := c.Coordinators[replaced%2].Command("upgrade", "finish")
@@ -125,11 +126,12 @@ func TestUpgrade(t *testing.T) {
 		t.Fatalf("the cluster has version %d, want %d", now, target)
 	}
 	listed.check()
-	c.Coordinators[0].Run(strings.Fields(createIndex)...)
-	must.Succeed(t, queryOrders(c.Coordinators[1].Endpoint, false))
+	c.Coordinators[0].Run(strings.Fields(createUniqueIndex)...)
+	c.Coordinators[0].Run(strings.Fields(createElementsIndex)...)
+	checkAfterFinish(t, all)
 	roll("restarted", to, func(int) {
 		listed.check()
-		checkIndex(c.All())
+		checkAfterFinish(t, all)
 	})
 	if target > before {
 		for _, m := range []*harness.Member{c.Coordinators[1], c.Nodes[2]} {
@@ -154,9 +156,11 @@ func TestUpgradeOfCombinedProcesses(t *testing.T) {
 	from := cmp.Or(*oldProgram, harness.Program())
 	to := harness.Program()
 	c := harness.StartCluster(t, harness.Shape{Program: from})
+	storeDocuments(c.Endpoint)
 	l := harness.NewLoad(t)
 	all := c.All().Client(client.Options{IdempotentWrites: true})
-	l.Run(workers, 10*time.Millisecond, l.Registers(all, 500), l.Increments(all), l.Transfers(all, 200))
+	steps := []harness.Step{l.Registers(all, 500), l.Increments(all), l.Transfers(all, 200), queries(t, all)}
+	l.Run(workers, 10*time.Millisecond, steps...)
 	members := slices.Clone(c.Nodes)
 	for _, program := range []string{to, from} {
 		for _, m := range members {

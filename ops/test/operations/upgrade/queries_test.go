@@ -3,106 +3,134 @@
 package upgrade
 
 import (
-	"context"
+	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	grpcstatus "google.golang.org/grpc/status"
-
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-const createIndex = "index create -tenants * order/ status"
+const (
+	createIndex         = "index create -tenants * order/ status"
+	createUniqueIndex   = "index create -unique -tenants * user/ email"
+	createElementsIndex = "index create -tenants * cart/ items[].sku"
+)
 
-// storeOrders writes documents, of which a query that ignored its conditions would return too many.
-func storeOrders(t *testing.T, c *client.Client) {
-	for i, state := range []string{"open", "paid", "open"} {
-		must.Succeed(t, c.Put(t.Context(), fmt.Sprint("order/", i), fmt.Appendf(nil, `{"status": %q}`, state)))
+// storeDocuments writes the documents that no step of the load changes, and creates the index of the orders.
+func storeDocuments(through harness.Endpoint) {
+	for key, value := range map[string]string{
+		"order/0":  `{"status": "open"}`,
+		"order/1":  `{"status": "paid"}`,
+		"order/2":  `{"status": "open"}`,
+		"cart/0":   `{"items": [{"sku": "apple"}, {"sku": "pear"}]}`,
+		"cart/1":   `{"items": [{"sku": "apple"}]}`,
+		"user/ada": `{"email": "ada@example.com"}`,
+	} {
+		through.Run("put", key, value)
 	}
+	through.Run(strings.Fields(createIndex)...)
 }
 
-// queryOrders returns the error of a query. A wrong result fails the test.
-func queryOrders(through harness.Endpoint, scan bool) error {
-	c := through.Client(client.Options{})
-	q := client.Query{Prefix: "order/", Where: client.Where{"status": "open"}, Scan: scan, Limit: 10}
+// expectKeys fails unless a query by an index returns exactly some keys, which are sorted.
+func expectKeys(t *testing.T, c *client.Client, prefix string, where client.Where, want ...string) error {
 	var got []string
-	for e, err := range c.Query(through.T.Context(), q) {
+	for e, err := range c.Query(t.Context(), client.Query{Prefix: prefix, Where: where}) {
 		if err != nil {
 			return err
 		}
 		got = append(got, e.Key)
 	}
 	slices.Sort(got)
-	if want := []string{"order/0", "order/2"}; !slices.Equal(got, want) {
-		through.T.Errorf("the query %+v has returned %q, want %q", q, got, want)
+	if !slices.Equal(got, want) {
+		return fmt.Errorf("the query of %s for %v has returned %q, want %q", prefix, where, got, want)
 	}
 	return nil
 }
 
-// checkIndex waits until a query by the index succeeds.
+// queries returns a step that changes the status of the worker's order. The index must then find the order by that
+// status, and still have the entries that the old build has written.
+func queries(t *testing.T, c *client.Client) harness.Step {
+	return func(worker, n int) error {
+		key := fmt.Sprint("order/worker-", worker)
+		state := fmt.Sprint(worker, "-", n)
+		if err := c.Put(t.Context(), key, fmt.Appendf(nil, `{"status": %q}`, state)); err != nil {
+			return err
+		}
+		return errors.Join(
+			expectKeys(t, c, "order/", client.Where{"status": state}, key),
+			expectKeys(t, c, "order/", client.Where{"status": "open"}, "order/0", "order/2"),
+		)
+	}
+}
+
+// checkIndex waits until the index of the orders serves a query.
 func checkIndex(through harness.Endpoint) {
-	harness.Eventually(through.T, time.Minute, func() error { return queryOrders(through, false) })
+	c := through.Client(client.Options{})
+	harness.Eventually(through.T, time.Minute, func() error {
+		return expectKeys(through.T, c, "order/", client.Where{"status": "open"}, "order/0", "order/2")
+	})
 }
 
-// checkOnlyScans checks a new coordinator of a cluster whose version has no indexes.
-func checkOnlyScans(m *harness.Member) {
-	must.Succeed(m.T, queryOrders(m.Endpoint, true))
-	m.Expect(1, "upgrade finish", strings.Fields(createIndex)...)
-	if err := queryOrders(m.Endpoint, false); err == nil {
-		m.T.Error("an index has served a query before the finish")
+// manyStates has more values for "in" than a node of release 0.6.0 takes.
+func manyStates() client.Where {
+	states := []string{"paid"}
+	for i := range 32 {
+		states = append(states, fmt.Sprint("unused-", i))
 	}
+	return client.Where{"status": client.Where{"in": states}}
 }
 
-// checkNoQueries checks that a coordinator of release 0.5.0 refuses a query on every path.
-func checkNoQueries(m *harness.Member) {
-	if reason, _ := harness.InfoOf(queryOrders(m.Endpoint, true)); reason != "UPGRADE_UNFINISHED" {
-		m.T.Errorf("the Go client's query has the reason %q, want UPGRADE_UNFINISHED", reason)
-	}
-	checkNoQueriesByGRPC(m.T, m.Dial())
-
-	const query = `"prefix": "order/", "where": {"status": "open"}, "scan": true`
-	tenant := "http://" + m.HTTPListen + "/v1/tenants/default"
-	expectStatus(m.T, tenant+"/batch/calls", `{"calls": [{"op": "get", "key": "order/0"}]}`, http.StatusOK)
-	expectStatus(m.T, tenant+"/batch/calls", `{"calls": [{"op": "query", `+query+`}]}`, http.StatusBadRequest)
-	expectStatus(m.T, tenant+"/query", "{"+query+"}", http.StatusNotFound)
+func patchUser(t *testing.T, c *client.Client) error {
+	_, err := c.Patch(t.Context(), client.PatchRequest{Key: "user/ada", Add: map[string]any{"visits": 1}})
+	return err
 }
 
-func checkNoQueriesByGRPC(t *testing.T, api pb.CoordinatorServiceClient) {
-	query := &pb.QueryKeysRequest{TenantId: "default", Prefix: "order/", Where: `{"status": "open"}`, Scan: true}
-	if page, err := api.QueryKeys(t.Context(), query); grpcstatus.Code(err) != codes.Unimplemented {
-		t.Errorf("QueryKeys has returned %v and %v, want Unimplemented", page, err)
-	}
-
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	pipeline := must.Value(api.Pipeline(ctx))(t)
-	must.Succeed(t, pipeline.Send(&pb.PipelineRequest{Operations: []*pb.PipelineOperation{
-		{Id: 1, Kind: pb.PipelineOperation_KIND_QUERY, TenantId: "default", Query: query},
-	}}))
-	var answers []*pb.PipelineAnswer
-	for len(answers) == 0 {
-		answers = must.Value(pipeline.Recv())(t).GetAnswers()
-	}
-	if codes.Code(answers[0].GetStatus().GetCode()) != codes.InvalidArgument {
-		t.Errorf("a query on the pipeline has the answer %v, want InvalidArgument", answers[0])
+func expectUnfinished(t *testing.T, err error, text string) {
+	t.Helper()
+	if !errors.Is(err, client.ErrUpgradeUnfinished) || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want ErrUpgradeUnfinished with %q", err, text)
 	}
 }
 
-func expectStatus(t *testing.T, url, body string, want int) {
-	request := must.Value(http.NewRequestWithContext(t.Context(), http.MethodPost, url, strings.NewReader(body)))(t)
-	response, err := http.DefaultClient.Do(request)
-	must.Succeed(t, err)
-	defer response.Body.Close()
-	if text := must.Value(io.ReadAll(response.Body))(t); response.StatusCode != want {
-		t.Errorf("POST %s %s: status %d, want %d: %s", url, body, response.StatusCode, want, text)
+// checkOldCoordinator checks that the new calls say what they need, if they reach a coordinator of release 0.6.0.
+func checkOldCoordinator(m *harness.Member) {
+	const advice = "need coordinators of release 0.7.0"
+	c := m.Client(client.Options{})
+	defer c.Close()
+	expectUnfinished(m.T, patchUser(m.T, c), advice)
+	m.Expect(1, "malformed", strings.Fields(createElementsIndex)...)
+	m.Expect(1, advice, "patch", "user/ada", `{"add": {"visits": 1}}`)
+	m.Expect(1, advice, strings.Fields(createUniqueIndex)...)
+}
+
+// checkBeforeFinish checks a new coordinator of a cluster of version 6, whose nodes may run either build.
+func checkBeforeFinish(m *harness.Member) {
+	const advice = "need release 0.7.0 everywhere, and then: coordinator upgrade finish"
+	c := m.Client(client.Options{})
+	defer c.Close()
+	must.Succeed(m.T, patchUser(m.T, c))
+	m.Expect(1, advice, strings.Fields(createUniqueIndex)...)
+	m.Expect(1, advice, strings.Fields(createElementsIndex)...)
+	expectUnfinished(m.T, expectKeys(m.T, c, "order/", manyStates(), "order/1"), advice)
+}
+
+// checkAfterFinish checks what needs cluster version 7, once its two indexes have been created.
+func checkAfterFinish(t *testing.T, c *client.Client) {
+	// A coordinator refuses these queries until it has learned of the finish.
+	harness.Eventually(t, time.Minute, func() error {
+		return errors.Join(
+			expectKeys(t, c, "order/", manyStates(), "order/1"),
+			expectKeys(t, c, "cart/", client.Where{"items[].sku": "pear"}, "cart/0"),
+		)
+	})
+	err := c.Put(t.Context(), "user/eve", []byte(`{"email": "ada@example.com"}`))
+	if !errors.Is(err, client.ErrNotUnique) {
+		t.Errorf("a second user with the same email: got %v, want ErrNotUnique", err)
 	}
+	must.Succeed(t, c.Put(t.Context(), "user/eve", []byte(`{"email": "eve@example.com"}`)))
 }

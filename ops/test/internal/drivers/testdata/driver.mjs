@@ -38,6 +38,8 @@ async function run(r, send) {
       return { value: String(await db.increment(r.key, keyed)) };
     case "create":
       return void (await db.put(r.key, r.value, { ifAbsent: true }));
+    case "patch":
+      return void (await db.patch(r.key, { add: { visits: 1 } }));
     case "keys": {
       const names = [];
       for await (const name of db.keys({ after: r.key, delimiter: r.value })) names.push(name);

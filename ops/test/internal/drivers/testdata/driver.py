@@ -99,6 +99,8 @@ def run_blocking(r):
                 result["value"] = str(db.increment(r["key"], **safeguards(r)))
             case "create":
                 db.put(r["key"], r["value"], if_absent=True)
+            case "patch":
+                db.patch(r["key"], add={"visits": 1})
             case "keys":
                 result["value"] = " ".join(db.keys(after=r["key"], delimiter=r["value"]))
             case "stat":
@@ -135,6 +137,8 @@ async def run_async(r):
                 result["value"] = str(await db.increment(r["key"], **safeguards(r)))
             case "create":
                 await db.put(r["key"], r["value"], if_absent=True)
+            case "patch":
+                await db.patch(r["key"], add={"visits": 1})
             case "keys":
                 result["value"] = " ".join([name async for name in db.keys(after=r["key"], delimiter=r["value"])])
             case "stat":
