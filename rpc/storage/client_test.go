@@ -394,7 +394,7 @@ func TestMalformedOperationsAreRejected(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, r := range m.Replies {
-			if r.Code != storagepb.Code_CODE_REJECTED || r.Text == "" {
+			if !errors.Is(errorOf(r), coord.ErrReplicaRejected) || r.Failure.Text == "" {
 				t.Errorf("operation %d: answered %v", r.Id, r)
 			}
 			seen++

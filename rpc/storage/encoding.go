@@ -109,9 +109,7 @@ func serve(ctx context.Context, node coord.Asker, h coord.Header, req coord.Node
 		resp, err = node.Ask(ctx, h, req)
 	}
 	if err != nil {
-		r := untypedResult(e, err)
-		r.failure = failureMessage(err)
-		return r
+		return result{failure: failureMessage(err), status: statusOf(err)}
 	}
 	return result{response: e.encodeResponse(req, resp)}
 }
@@ -121,8 +119,8 @@ func (e *encoding) read(req coord.NodeRequest, r result) (any, error) {
 	if r.failure != nil {
 		return nil, readFailure(r.failure)
 	}
-	if err := untypedError(req, r); err != nil {
-		return nil, err
+	if r.status != nil {
+		return nil, readStatus(r.status)
 	}
 	resp, err := e.decodeResponse(req, r.response)
 	if err != nil {

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/internal/convert"
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
@@ -129,9 +132,32 @@ func errorOf(r *storagepb.Reply) error {
 	case r.Failure != nil:
 		return readFailure(r.Failure)
 	case r.Code != storagepb.Code_CODE_OK:
-		return untypedReplyError(r)
+		return inDoubt("the reply has the unexpected code %v", r.Code)
 	}
 	return nil
+}
+
+// statusOf converts an error of the replica to a gRPC status, which tells less than its Failure.
+func statusOf(err error) error {
+	code := codes.Unavailable
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		code = codes.DeadlineExceeded
+	case errors.Is(err, coord.ErrInvalidRequest):
+		code = codes.InvalidArgument
+	case errors.Is(err, coord.ErrCorrupt):
+		code = codes.DataLoss
+	}
+	return status.Error(code, textOf(err))
+}
+
+// readStatus returns the error of a call that has ended with a gRPC status and no Failure, without gRPC's prefix.
+func readStatus(err error) error {
+	s := status.Convert(err)
+	if s.Code() == codes.DataLoss {
+		return malformed("%s", s.Message())
+	}
+	return inDoubt("%s", s.Message())
 }
 
 // textOf returns the text of an error for a message.

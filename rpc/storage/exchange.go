@@ -400,7 +400,6 @@ func (t *task) reply(m *storagepb.Reply, version *versionMessage) {
 	*m = storagepb.Reply{Id: t.id, Scan: t.scan}
 	if t.err != nil {
 		m.Failure = failureMessage(t.err)
-		setUntypedError(m, t.err)
 		return
 	}
 	m.CatalogSummary = t.summary

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"errors"
 	"io"
 	"sync/atomic"
 	"testing"
@@ -26,11 +27,12 @@ type stuckStream struct {
 	breaks   bool // with ctx, after count; else it ends normally
 	received atomic.Int64
 	proceed  chan struct{}
-	answered map[storagepb.Code]int
+
+	served, rejected int // They count the replies.
 }
 
 func newStuckStream(ctx context.Context, count int) *stuckStream {
-	return &stuckStream{ctx: ctx, count: count, proceed: make(chan struct{}), answered: make(map[storagepb.Code]int)}
+	return &stuckStream{ctx: ctx, count: count, proceed: make(chan struct{})}
 }
 
 func (s *stuckStream) Context() context.Context { return s.ctx }
@@ -60,7 +62,12 @@ func (s *stuckStream) SendMsg(m any) error {
 		return s.ctx.Err()
 	}
 	for _, r := range m.(*storagepb.ExchangeResponse).Replies {
-		s.answered[r.Code]++
+		switch err := errorOf(r); {
+		case err == nil:
+			s.served++
+		case errors.Is(err, coord.ErrReplicaRejected):
+			s.rejected++
+		}
 	}
 	return nil
 }
@@ -94,8 +101,8 @@ func TestSlowReaderHoldsBoundedMemory(t *testing.T) {
 		if err := <-over; err != nil {
 			t.Errorf("the stream ended with %v", err)
 		}
-		if stream.answered[storagepb.Code_CODE_OK] != count {
-			t.Errorf("answered %v, want %d in all", stream.answered, count)
+		if stream.served != count {
+			t.Errorf("answered %v, want %d in all", stream.served, count)
 		}
 		server.Stop(t.Context())
 	})
@@ -124,10 +131,10 @@ func TestReadsBeyondTheLimitOfBytesAreRejected(t *testing.T) {
 		if err := <-over; err != nil {
 			t.Errorf("the stream ended with %v", err)
 		}
-		ok := stream.answered[storagepb.Code_CODE_OK]
-		no := stream.answered[storagepb.Code_CODE_REJECTED]
+		ok := stream.served
+		no := stream.rejected
 		if ok == 0 || no == 0 || ok+no != count {
-			t.Errorf("answered %v, want some of each kind, %d in all", stream.answered, count)
+			t.Errorf("served %d and rejected %d, want some of each kind, %d in all", ok, no, count)
 		}
 		server.Stop(t.Context())
 	})
@@ -182,8 +189,8 @@ func TestOperationsInFlightAreLimited(t *testing.T) {
 			t.Errorf("%d operations are in flight, want 10", n)
 		}
 		replica.release()
-		if err := <-over; err != nil || stream.answered[storagepb.Code_CODE_OK] != 100 {
-			t.Errorf("the stream ended with %v, answered %v", err, stream.answered)
+		if err := <-over; err != nil || stream.served != 100 {
+			t.Errorf("the stream ended with %v, answered %v", err, stream.served)
 		}
 		server.Stop(context.Background())
 	})

@@ -30,6 +30,9 @@ func journalMessage(_ coord.JournalRequest, entries []coord.JournalEntry) *stora
 // readJournal is the inverse of journalMessage.
 func readJournal(_ coord.JournalRequest, resp *storagepb.ScanResponse) (entries []coord.JournalEntry, err error) {
 	m := resp.Journal
+	if m == nil {
+		return nil, errors.New("the response has no journal")
+	}
 	if len(m.Checksums) != len(m.Tokens) || len(m.Ages) != len(m.Tokens) {
 		return nil, errors.New("the columns of the journal differ in length")
 	}

@@ -158,7 +158,7 @@ func FuzzOperation(f *testing.F) {
 func FuzzReply(f *testing.F) {
 	for _, reply := range []*storagepb.Reply{
 		{Id: 1, Held: new(versionMessage).set(&coord.Head{Timestamp: 5, Writer: coord.Writer{ID: "c"}}, []byte("v"))},
-		{Id: 1, Code: storagepb.Code_CODE_STALE_RING, Epoch: 7, Text: "stale"},
+		{Id: 1, Failure: &storagepb.Failure{StaleEpoch: 7, Text: "stale"}},
 	} {
 		raw, err := reply.MarshalVT()
 		if err != nil {
@@ -174,8 +174,8 @@ func FuzzReply(f *testing.F) {
 		l := testLink()
 		call := budgetCalls(coord.CallRead, 1)[0]
 		l.finish(call, reply, new(stream.Strings))
-		if reply.Code != storagepb.Code_CODE_OK && call.Err == nil {
-			t.Errorf("code %v is no error", reply.Code)
+		if (reply.Failure != nil || reply.Code != storagepb.Code_CODE_OK) && call.Err == nil {
+			t.Errorf("the reply %v is no error", reply)
 		}
 	})
 }

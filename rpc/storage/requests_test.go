@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/ops/test/support/must"
-	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
 // filled returns a value in which no field is zero, and no two numbers or strings are equal.
@@ -226,35 +224,4 @@ func TestEveryErrorOfEveryCallKeepsItsMeaning(t *testing.T) {
 			wantMeaning(t, call, call.Err, want)
 		}
 	})
-}
-
-func TestErrorsOfRelease050NeedNoFailure(t *testing.T) {
-	stale := filled[*coord.StaleRingError]()
-	corrupt := errors.Join(coord.ErrReplicaUnavailable, coord.ErrCorrupt)
-	lost := errors.Join(coord.ErrReplicaUnavailable, coord.ErrSnapshotLost)
-	for _, tc := range []struct {
-		request coord.NodeRequest
-		err     error
-	}{
-		{filled[coord.ListRequest](), stale}, {coord.ChecksumRequest{}, stale}, {coord.LowWaterMarksRequest{}, stale},
-		{coord.PromisesRequest{}, stale}, {coord.PruneRequest{}, stale}, {filled[coord.HoldRequest](), stale},
-		{filled[coord.HoldRequest](), coord.ErrPromisesOpen},
-		{filled[coord.ChangesRequest](), coord.ErrChangesForgotten},
-		{filled[coord.JournalRequest](), coord.ErrIndexIncomplete},
-		{filled[coord.ScanRequest](), corrupt}, {coord.ReleaseRequest{}, lost},
-	} {
-		e := must.Value(encodingOf(tc.request))(t)
-		_, err := e.read(tc.request, untypedResult(e, tc.err))
-		wantMeaning(t, tc.request, err, tc.err)
-	}
-
-	for _, want := range []error{
-		coord.ErrReplicaUnavailable, coord.ErrReplicaRejected, errTooLate, coord.ErrDiskFull, stale, corrupt, lost,
-		filled[*coord.PreemptedError](), &coord.MissingKeysError{Keys: []coord.RoundKey{{Key: "k"}}},
-	} {
-		reply := new(storagepb.Reply)
-		(&task{err: want}).reply(reply, nil)
-		reply.Failure = nil
-		wantMeaning(t, reply, errorOf(reply), want)
-	}
 }

@@ -144,7 +144,7 @@ func (t *task) readKeys(keys []*storagepb.RoundKey, shared *stream.Strings) (ali
 // roundReplyBytes returns the size of the reports or missing keys in the reply to a finished operation.
 func (t *task) roundReplyBytes() (bytes int) {
 	if t.err != nil {
-		return 2 * min(keysBytes(missingKeysOf(t.err)), maxNamesBytes) // setUntypedError repeats them.
+		return min(keysBytes(missingKeysOf(t.err)), maxNamesBytes)
 	}
 	for i := range t.call.Reports {
 		bytes += reportBytes(&t.call.Reports[i])

@@ -97,7 +97,7 @@ func TestReplyThatDoesNotFitItsRoundIsMalformed(t *testing.T) {
 		"too few reports":  {Reports: []*storagepb.KeyReport{{}}},
 		"too many reports": {Reports: []*storagepb.KeyReport{{}, {}, {}}},
 		"a bad version":    {Reports: []*storagepb.KeyReport{{}, {Held: new(storagepb.Version)}}},
-		"another key":      {Code: storagepb.Code_CODE_OUTBID, KeyIndex: 2},
+		"another key":      {Failure: &storagepb.Failure{Preempted: &storagepb.Preempted{KeyIndex: 2}}},
 	} {
 		call := recoveryCall(coord.CallPrepareKeys, 2, forgetful{})
 		testLink().finish(call, reply, new(stream.Strings))

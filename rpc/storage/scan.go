@@ -70,11 +70,8 @@ func journalRequestMessage(h coord.Header, req coord.JournalRequest) *storagepb.
 	}
 }
 
-// incarnationMessage is the shortest scan for a node of release 0.5.0, whose page names the incarnation too.
 func incarnationMessage(h coord.Header, _ coord.IncarnationRequest) *storagepb.ScanRequest {
-	m := scanMessage(h, coord.ScanRequest{Limit: 1})
-	m.Incarnation = true
-	return m
+	return &storagepb.ScanRequest{Incarnation: true, Epoch: h.Epoch, Generation: h.Generation}
 }
 
 // readScanRequest returns the request that a message stands for, or nil.

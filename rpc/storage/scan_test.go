@@ -15,7 +15,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/internal/storagepb"
 )
 
-// scanCall is a request, and the message that stands for it in release 0.5.0.
+// scanCall is a request, and the message that stands for it in release 0.6.0.
 type scanCall struct {
 	request coord.NodeRequest
 	message *storagepb.ScanRequest
@@ -83,7 +83,7 @@ func scanCalls() map[string]scanCall {
 	}
 }
 
-func TestEachRequestForAPageHasTheMessageOfRelease050(t *testing.T) {
+func TestEachRequestForAPageHasTheMessageOfRelease060(t *testing.T) {
 	for name, call := range scanCalls() {
 		e := must.Value(encodingOf(call.request))(t)
 		sent := e.encodeRequest(readHeader(call.message), call.request)
@@ -127,10 +127,10 @@ func TestMessageOfTwoRequestsIsRejected(t *testing.T) {
 	}
 }
 
-func TestResponseWithoutAJournalMeansThatTheNodeHasNone(t *testing.T) {
+func TestResponseWithoutAJournalIsMalformed(t *testing.T) {
 	req := coord.JournalRequest{Keyspace: "t", Limit: 1}
 	_, err := must.Value(encodingOf(req))(t).read(req, result{response: new(storagepb.ScanResponse)})
-	if !errors.Is(err, coord.ErrIndexIncomplete) {
+	if !errors.Is(err, coord.ErrCorrupt) {
 		t.Errorf("got the error %v", err)
 	}
 }

@@ -1295,8 +1295,9 @@ func (x *ScanReply) GetFailure() *Failure {
 	return nil
 }
 
-// Failure is an error of the node. It overrules the codes, statuses and fields by which release 0.5.0 tells errors
-// apart, and which are sent beside it.
+// Failure is an error of the node. It overrules a code or a gRPC status that is sent beside it.
+// Only release 0.6.0 and earlier set the fields that it has replaced, and nothing reads them: the responses'
+// stale_epoch, promises_open and forgotten, and a Reply's text, error codes, and the fields that go with those codes.
 type Failure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`

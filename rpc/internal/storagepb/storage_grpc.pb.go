@@ -75,7 +75,7 @@ type StorageServiceClient interface {
 	Strip(ctx context.Context, in *StripRequest, opts ...grpc.CallOption) (*StripResponse, error)
 	// Scan returns a page of keys. It carries several calls, which the fields of the request tell apart.
 	Scan(ctx context.Context, in *ScanRequest, opts ...grpc.CallOption) (*ScanResponse, error)
-	// Hide lets the node's listings skip dead names. It needs cluster version 6.
+	// Hide lets the node's listings skip dead names.
 	Hide(ctx context.Context, in *HideRequest, opts ...grpc.CallOption) (*HideResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(ctx context.Context, in *ChecksumsRequest, opts ...grpc.CallOption) (*ChecksumsResponse, error)
@@ -390,7 +390,7 @@ type StorageServiceServer interface {
 	Strip(context.Context, *StripRequest) (*StripResponse, error)
 	// Scan returns a page of keys. It carries several calls, which the fields of the request tell apart.
 	Scan(context.Context, *ScanRequest) (*ScanResponse, error)
-	// Hide lets the node's listings skip dead names. It needs cluster version 6.
+	// Hide lets the node's listings skip dead names.
 	Hide(context.Context, *HideRequest) (*HideResponse, error)
 	// Checksums returns checksums of the keys in ranges of tokens.
 	Checksums(context.Context, *ChecksumsRequest) (*ChecksumsResponse, error)
