@@ -15,7 +15,7 @@ import (
 // Gaps live only in a node's memory. The node may forget any, and each new version splits the gap around it.
 
 // HideRequest lets a node add names to its gaps. The node hides a name only if it holds exactly the reported version,
-// and if that is dead by its own clock too. So the request may be late, lost or repeated. It needs cluster version 6.
+// and if that is dead by its own clock too. So the request may be late, lost or repeated.
 type HideRequest struct {
 	returns[Done]
 	Keyspace string

@@ -23,13 +23,10 @@ const (
 	LongPromiseHold = 2 * time.Second
 )
 
-// RoundValueBytes returns the size up to which a multi-key round with that many keys carries each value, at an epoch.
+// RoundValueBytes returns the size up to which a multi-key round with that many keys carries each value.
 // The keys share equally what MaxRoundKeys short values need. A transaction must keep to the limit before and after its
 // changes. That keeps a recovery short, which reads and writes all values of the round at once.
-func RoundValueBytes(epoch uint64, keys int) int {
-	if ClusterVersionOf(epoch) < ClusterVersion6 {
-		return ShortValueBytes // A node of 0.5.0 would reject the accept.
-	}
+func RoundValueBytes(keys int) int {
 	return max(MaxRoundKeys*ShortValueBytes/max(keys, 1), ShortValueBytes)
 }
 

@@ -277,7 +277,7 @@ type Heartbeat struct {
 	// Degraded is set while the node's disk is damaged, stalled or full (see NodeDescription).
 	Degraded bool
 	// SlowCommit is how long a commit typically takes while the node's disk is too slow for the node to count as a
-	// spare replica, and otherwise 0. Nodes before 0.5.0 report 0.
+	// spare replica, and otherwise 0.
 	SlowCommit time.Duration
 	// CommitTime is how long the node's next commit is expected to take. Unlike SlowCommit, it follows the disk within
 	// a few commits. Nodes before 0.6.0 report 0.

@@ -40,7 +40,7 @@ type Topology struct {
 	Migrations []Migration `json:"migrations,omitempty"`
 	// Idempotency names the cluster's idempotency store.
 	Idempotency IdempotencyStores `json:"idempotency,omitzero"`
-	// Indexes are the secondary indexes, oldest first. They need ClusterVersion6, and change without the epoch.
+	// Indexes are the secondary indexes, oldest first. They change without the epoch.
 	Indexes []Index `json:"indexes,omitempty"`
 }
 

@@ -15,7 +15,7 @@ type ClusterVersion uint32
 
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
-	OldestClusterVersion ClusterVersion = ClusterVersion5
+	OldestClusterVersion ClusterVersion = ClusterVersion6
 	NewestClusterVersion ClusterVersion = ClusterVersion7
 )
 
@@ -85,9 +85,12 @@ func (s ClusterVersions) CheckEpoch(epoch uint64) error {
 
 // releasesAfter names the releases through which a cluster must go, from a version that this build does not support.
 func releasesAfter(v ClusterVersion) string {
-	releases := "release 0.5.0 (commit 5f7aba3a)"
+	releases := "release 0.6.0 (commit 978bea63)"
+	if v < ClusterVersion5 {
+		releases = "release 0.5.0 (commit 5f7aba3a), and then likewise " + releases + ","
+	}
 	if v < ClusterVersion4 {
-		releases = "release 0.4.0 (commit 5742622b), and then likewise " + releases + ","
+		releases = "release 0.4.0 (commit 5742622b), " + releases
 	}
 	if v < ClusterVersion3 {
 		releases = "release 0.3.0 (commit 95b4b380), " + releases

@@ -100,7 +100,7 @@ func checkRoundKey(call *coord.Call, k *coord.RoundKey) error {
 		return nil
 	case v.Ballot() != call.Version.Ballot() || !v.Conditional():
 		return errors.New("the version is no proposal under the round's ballot")
-	case !call.Round.Recovers && len(v.Value) > coord.RoundValueBytes(call.Epoch, keysOf(call)):
+	case !call.Round.Recovers && len(v.Value) > coord.RoundValueBytes(keysOf(call)):
 		return fmt.Errorf("the value has %d bytes, which is too large for a transaction's round", len(v.Value))
 	}
 	return checkVersion(v)
@@ -136,7 +136,7 @@ func (b *batch) prepareRound(w *writer, call *coord.Call) error {
 		return err
 	}
 
-	limit := coord.RoundValueBytes(call.Epoch, len(keys))
+	limit := coord.RoundValueBytes(len(keys))
 	reports := make([]coord.KeyReport, len(keys))
 	for i, state := range b.round.states {
 		r := &reports[i]

@@ -206,7 +206,7 @@ func (m *MultiKeyPromises) Prepare(call *coord.Call, keys []Key, now time.Durati
 // checkTransaction returns an error unless a transaction may have a promise for the keys.
 func (m *MultiKeyPromises) checkTransaction(call *coord.Call, keys []Key, now time.Duration) error {
 	// The coordinator would release such a promise at once. But if it died first, a recovery would move all values.
-	limit := coord.RoundValueBytes(call.Epoch, len(keys))
+	limit := coord.RoundValueBytes(len(keys))
 	if slices.ContainsFunc(keys, func(k Key) bool { return k.Size > limit }) {
 		return coord.ErrLargeForRound
 	}

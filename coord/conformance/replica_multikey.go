@@ -19,7 +19,6 @@ var multiKeyCases = []struct {
 }{
 	{"a round reports its keys, and stores its versions as changes", roundCommits},
 	{"the keys of a round share its bytes equally", roundSharesBytes},
-	{"a round has only short values before cluster version 6", roundBeforeVersion6},
 	{"a round reports the long value of its version, between two writes", roundBetweenWrites},
 	{"a round needs the current epoch", roundNeedsEpoch},
 	{"a malformed round has no effect", malformedRounds},
@@ -159,7 +158,7 @@ func roundCommits(c *replicaCase) {
 	at := now()
 	held := []coord.Version{
 		{},
-		version(at, "c1", strings.Repeat("l", coord.RoundValueBytes(roundEpoch(), 3)+1)),
+		version(at, "c1", strings.Repeat("l", coord.RoundValueBytes(3)+1)),
 		version(at, "c1", strings.Repeat("s", coord.ShortValueBytes)),
 	}
 	c.apply("t", "long", held[1])
@@ -220,24 +219,6 @@ func roundSharesBytes(c *replicaCase) {
 		}
 		c.passes(r, coord.CallReleaseKeys)
 	}
-}
-
-func roundBeforeVersion6(c *replicaCase) {
-	c.open()
-	at := now()
-	long := strings.Repeat("l", coord.ShortValueBytes+1)
-	c.apply("t", "k", version(at, "c1", long))
-	r := transaction(at+1, "k")
-	send := func(kind coord.CallKind) *coord.Call {
-		call := r.call(kind)
-		call.Epoch = coord.ClusterVersion6.FirstEpoch() - 1
-		return c.do(call)
-	}
-
-	c.wantError("prepare", send(coord.CallPrepareKeys).Err, coord.ErrLargeForRound)
-	r.writes(0, long)
-	c.rejected(send(coord.CallAcceptKeys))
-	c.passes(r, coord.CallPrepareKeys, coord.CallAcceptKeys)
 }
 
 // The calls may share a commit, or overtake each other. All values have one size, so only their bytes differ.
@@ -307,7 +288,7 @@ func malformedRounds(c *replicaCase) {
 		"a NUL":          func(r *round) { r.Keys[1].Key = "b\x00" },
 		"another ballot": func(r *round) { r.Keys[1].Version.Timestamp++ },
 		"a plain write":  func(r *round) { r.Keys[1].Version.History = nil },
-		"a long value":   func(r *round) { r.writes(1, strings.Repeat("x", coord.RoundValueBytes(roundEpoch(), 2)+1)) },
+		"a long value":   func(r *round) { r.writes(1, strings.Repeat("x", coord.RoundValueBytes(2)+1)) },
 		"a bad version":  func(r *round) { r.Keys[1].Version.Tombstone = true },
 		"too many keys": func(r *round) {
 			r.Keys = append(r.Keys, transaction(0, numberedKeys(coord.MaxRoundKeys-1)...).Keys...)

@@ -19,9 +19,6 @@ type MergedPage struct {
 	Next      *coord.Position // Next is the position up to which Found is complete, or nil at the end.
 }
 
-// HasGaps reports whether all nodes can skip gaps. Beside one that cannot, each scan would be repeated.
-func (v *View) HasGaps() bool { return v.Topology.ClusterVersion() >= coord.ClusterVersion6 }
-
 // MergedPage is Page and MergeInOrder. A name that a node has skipped is no vote of that node, because the node may
 // hold another version than the others have listed.
 func (s *MemberScan) MergedPage(ctx context.Context, t *coord.Tenant, req coord.ListRequest) (MergedPage, error) {

@@ -260,7 +260,7 @@ func (l *listing) firstScan() coord.ListRequest {
 	// Only a scan by name can be brief, and its items may then lack the state of a lease.
 	scan.Brief = scan.Order != coord.ByToken && !l.Leases
 	// A request with Undecided settles nothing, and would take a stale value whose tombstone is skipped for undecided.
-	scan.SkipsGaps = scan.Brief && !l.Undecided && l.view.HasGaps()
+	scan.SkipsGaps = scan.Brief && !l.Undecided
 	if l.Values {
 		scan.ValueBytes = maxListedBytes / 2 // The nodes together may send twice as much.
 	}

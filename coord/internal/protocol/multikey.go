@@ -261,7 +261,7 @@ func (m *MultiKey) promised(fx *Effects) {
 			m.giveUp(coord.PathStaleReplica, fx)
 			return
 		case !found.Valued:
-			// The nodes had no memory for the value. Or they run 0.5.0, which promises whatever the sizes are.
+			// The nodes had no memory for the value.
 			m.giveUp(coord.PathLargeValue, fx)
 			return
 		case m.mayBeExtended(found):
@@ -315,7 +315,7 @@ func (m *MultiKey) Commit(changes map[string]coord.Mutation, addsData bool, now 
 	changed := false
 	for i, k := range m.keys {
 		change := changes[k.Key]
-		if len(change.Value) > coord.RoundValueBytes(m.Epoch, len(m.keys)) {
+		if len(change.Value) > coord.RoundValueBytes(len(m.keys)) {
 			m.giveUp(coord.PathLargeValue, fx)
 			return
 		}

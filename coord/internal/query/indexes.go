@@ -29,10 +29,6 @@ func (s Indexes) Create(ctx context.Context, x coord.Index) error {
 	}
 	x = plain(x)
 	return s.publish(ctx, func(t *coord.Topology) ([]coord.Index, error) {
-		if t.ClusterVersion() < coord.ClusterVersion6 {
-			return nil, fmt.Errorf("%w: indexes need release 0.6.0 everywhere, and then: coordinator upgrade finish",
-				coord.ErrUpgradeUnfinished)
-		}
 		if slices.ContainsFunc(t.Indexes, x.Equal) {
 			return nil, cluster.ErrRepeated
 		}

@@ -251,7 +251,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 		return nil, err
 	}
 	page.Keyspace = tenant.Keyspace
-	page.SkipsGaps = view.HasGaps()
+	page.SkipsGaps = true
 	if s.Previous == nil {
 		page.ValueBytes = min(max(int(s.room.Load()), 0), cluster.ScanValueBytes)
 	}

@@ -32,7 +32,6 @@ type member struct {
 	clientDeadline bool
 	obstacle       coord.CommitPath // obstacle is why the request needs locks, or coord.PathOneRound.
 	lane           lane
-	epoch          uint64 // epoch is that of the view in which the lane was chosen.
 
 	// These fields belong to the queue or the batch that has the member.
 	keys       keySet // keys has the keys to read, and tells which of them to lock.

@@ -48,7 +48,6 @@ type lane struct {
 // chooseLane finds out whether the member can commit in one round, as far as its request shows. Only speed depends
 // on the result, because Store.RunRound checks the keys' replicas again.
 func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant, alwaysLock bool) {
-	tx.epoch = v.Topology.Epoch
 	tx.valueBytes = min(tx.Prepaid, tx.valueLimitAlone()) // All that the client has sent may be one value.
 
 	tx.obstacle = v.RoundObstacle(t.ReplicationFactor)
@@ -78,7 +77,7 @@ func (tx *member) chooseLane(v *cluster.View, t *coord.Tenant, alwaysLock bool) 
 }
 
 // valueLimitAlone returns the size that the member's values may have in a round without other members.
-func (tx *member) valueLimitAlone() int { return coord.RoundValueBytes(tx.epoch, len(tx.keys)) }
+func (tx *member) valueLimitAlone() int { return coord.RoundValueBytes(len(tx.keys)) }
 
 // roundObstacle returns why a batch that may write must take locks, or else coord.PathOneRound.
 func (b *batch) roundObstacle() coord.CommitPath {
@@ -323,7 +322,7 @@ func (b *batch) gainsAlone(tx *member) bool {
 			return false // The users of a hot key gain more from one batch with locks than from taking turns.
 		}
 	}
-	return len(b.members) > 1 && tx.valueLimitAlone() > coord.RoundValueBytes(tx.epoch, len(b.keys))
+	return len(b.members) > 1 && tx.valueLimitAlone() > coord.RoundValueBytes(len(b.keys))
 }
 
 // split returns all members to the queue, which gives a round of its own to each one that gainsAlone.

@@ -359,17 +359,6 @@ func TestKV_LastJobsOfAQueueCostNoMoreThanTheFirst(t *testing.T) {
 	}}.run(t)
 }
 
-func TestKV_GapsWaitForTheUpgrade(t *testing.T) {
-	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
-		fillQueue(c, 20)
-		firstKeys(c, "k", 10)
-		expect(c, "nodes with gaps before the upgrade", nodesWithGaps(c), 0)
-		c.FinishUpgrade()
-		firstKeys(c, "k", 10)
-		expect(c, "nodes with gaps after it", nodesWithGaps(c), 3)
-	}}.run(t)
-}
-
 // readJobs counts all jobs in a transaction.
 func readJobs(c *cluster.Cluster) (int, error) {
 	all := cluster.OnRanges(nil, nil, cluster.Folder("k", coord.MaxRangeEntries))

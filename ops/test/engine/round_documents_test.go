@@ -3,7 +3,6 @@ package engine_test
 import (
 	"fmt"
 	"strings"
-	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -77,26 +76,4 @@ var documentScenarios = []scenario{
 		expect(w, "the retry is a duplicate", retry.Duplicate, true)
 		expect(w, "the document stays", w.b.get("x") == document("b"), true)
 	}},
-}
-
-func TestUpgrade_DocumentsTakeLocksUntilTheFinish(t *testing.T) {
-	t.Parallel()
-	cluster.Run(t, cluster.Config{Seed: 1, BeforeUpgrade: true}, func(c *cluster.Cluster) {
-		expectPath := func(req request, want coord.CommitPath) {
-			req.Trace = new(coord.Trace)
-			_, err := c.Engine().Transactions.Transact(c.Context(), req)
-			c.Must(err)
-			if got := pathIn(req.Trace); got != want.String() {
-				c.Errorf("got the path %s, want %v", got, want)
-			}
-			time.Sleep(time.Second) // The keys are unlocked.
-		}
-		expectPath(writing(values{"x": document("a")}), coord.PathLargeValue)
-		expectPath(updating("x", "short"), coord.PathLargeValue)
-		expectPath(updating("x", document("b")), coord.PathLargeValue)
-
-		c.FinishUpgrade()
-		c.Refresh()
-		expectPath(updating("x", document("c")), coord.PathOneRound)
-	})
 }

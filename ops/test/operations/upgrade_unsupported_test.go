@@ -9,10 +9,10 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// laterBuild is to the version first what this build is to the versions of 0.4.0 and earlier.
+// laterBuild is to the version first what this build is to the versions of 0.5.0 and earlier.
 var laterBuild = coord.ClusterVersions{Oldest: newVersion, Newest: newVersion}
 
-const upgradeAdvice = "upgrade through release 0.5.0 (commit 5f7aba3a) first"
+const upgradeAdvice = "upgrade through release 0.6.0 (commit 978bea63) first"
 
 // onlyLaterBuild crashes the coordinators, and returns one that starts with the later build.
 func (c mixed) onlyLaterBuild() *cluster.Coordinator {

@@ -1,7 +1,7 @@
 package stream
 
 // PipelineHeader is the response header in which a coordinator names the requests that its Pipeline stream takes
-// besides those for single keys. The other constants are its values. The Go client of release 0.5.0 reads it.
+// besides those for single keys. The other constants are its values.
 const (
 	PipelineHeader       = "pairdb-pipeline"
 	PipelineLists        = "list"

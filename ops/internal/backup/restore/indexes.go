@@ -21,7 +21,7 @@ func (r *job) isWhole() bool {
 func (r *job) indexes(ctx context.Context) (saved, live []coord.Index, err error) {
 	saved, err = r.Definitions(ctx, r.last())
 	if err != nil || len(saved) == 0 {
-		return nil, nil, err // A coordinator of release 0.5.0 would refuse to list its indexes.
+		return nil, nil, err
 	}
 	list, err := remote.Call(ctx, r.conn, r.conn.ListIndexes, new(pb.ListIndexesRequest))
 	if err != nil {

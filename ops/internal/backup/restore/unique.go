@@ -5,9 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -48,9 +45,6 @@ func (r *job) declareUnique(ctx context.Context) error {
 // adviseChecks names the targets that have a unique index in the cluster, whatever the backup defines.
 func (r *job) adviseChecks(ctx context.Context, targets []*target) error {
 	list, err := remote.Call(ctx, r.conn, r.conn.ListIndexes, new(pb.ListIndexesRequest))
-	if status.Code(err) == codes.Unimplemented {
-		return nil // Release 0.5.0 has no indexes.
-	}
 	if err != nil {
 		return err
 	}

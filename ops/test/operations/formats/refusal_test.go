@@ -22,18 +22,20 @@ import (
 func releasesBeforeVersion4() []string { return []string{firstRelease, "0.2.0", "0.3.0"} }
 
 // unsupportedReleases have a cluster version below coord.OldestClusterVersion.
-func unsupportedReleases() []string { return append(releasesBeforeVersion4(), "0.4.0") }
+func unsupportedReleases() []string { return append(releasesBeforeVersion4(), "0.4.0", "0.5.0") }
 
 // wayToGo returns the releases that the refusal of a release's cluster must name.
 func wayToGo(release string) string {
-	const lastTwo = "release 0.4.0 (commit 5742622b), and then likewise release 0.5.0 (commit 5f7aba3a), first"
+	const lastTwo = "release 0.5.0 (commit 5f7aba3a), and then likewise release 0.6.0 (commit 978bea63), first"
 	switch release {
+	case "0.5.0":
+		return "upgrade through release 0.6.0 (commit 978bea63) first"
 	case "0.4.0":
-		return "upgrade through release 0.5.0 (commit 5f7aba3a) first"
-	case "0.3.0":
 		return "upgrade through " + lastTwo
+	case "0.3.0":
+		return "upgrade through release 0.4.0 (commit 5742622b), " + lastTwo
 	}
-	return "upgrade through release 0.3.0 (commit 95b4b380), " + lastTwo
+	return "upgrade through release 0.3.0 (commit 95b4b380), release 0.4.0 (commit 5742622b), " + lastTwo
 }
 
 func TestOldClusterIsRefusedAndUnchanged(t *testing.T) { testRefusal(t, withBadger) }
@@ -127,17 +129,17 @@ func (s *stores) queryPostgres(t *testing.T, query string) []string {
 	}))(t)
 }
 
-// upgrade does to an older cluster what "upgrade finish" of release 0.5.0 does: the store and the nodes get a topology
-// of cluster version 5. All records keep their old form.
+// upgrade does to an older cluster what "upgrade finish" of release 0.6.0 does: the store and the nodes get a topology
+// of cluster version 6. All records keep their old form.
 func (s *stores) upgrade(t *testing.T) {
 	metadata := s.openMetadata(t)
 	defer metadata.Close()
 	next := must.Value(metadata.Topology(t.Context()))(t)
-	if next.ClusterVersion() >= coord.ClusterVersion5 {
+	if next.ClusterVersion() >= coord.ClusterVersion6 {
 		return
 	}
 	next.Version++
-	next.Epoch = coord.ClusterVersion5.FirstEpoch()
+	next.Epoch = coord.ClusterVersion6.FirstEpoch()
 	next.Store = cmp.Or(next.Store, "upgraded")
 	must.Succeed(t, metadata.SetTopology(t.Context(), coord.TopologyStep{Next: next}))
 
@@ -145,7 +147,7 @@ func (s *stores) upgrade(t *testing.T) {
 	for _, id := range nodeIDs() {
 		node := must.Value(pebble.OpenNode(pebble.NodeOptions{
 			ID: id, Dir: s.path(id), MinFreeBytes: 1,
-			Supports: coord.ClusterVersions{Oldest: 1, Newest: coord.ClusterVersion5},
+			Supports: coord.ClusterVersions{Oldest: 1, Newest: coord.ClusterVersion6},
 		}))(t)
 		must.Value(node.Catalog(t.Context(), offer))(t)
 		must.Succeed(t, node.Close())

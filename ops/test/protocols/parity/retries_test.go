@@ -157,7 +157,7 @@ func TestIncrementOverHTTP(t *testing.T) {
 	})
 }
 
-// Without the header, the clients of release 0.5.0 send increments in a form that no other client's retry recognizes.
+// The header is a part of the stable HTTP API: a client may choose the form of its increments by it.
 func TestResponsesTellTheClusterVersion(t *testing.T) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
 		c := newCluster(t, cluster.Config{}, 1)

@@ -38,7 +38,7 @@ func TestPipelinedTransactionLiesWithinItsGrants(t *testing.T) {
 	})
 }
 
-// The Go client of release 0.5.0 uses an RPC for each request that the header does not name.
+// The header is a part of the stable gRPC API.
 func TestPipelineNamesItsShortRequests(t *testing.T) {
 	attack(t, func(s *site, token string) {
 		c := connectGRPC(s, token).(*grpcClient)
