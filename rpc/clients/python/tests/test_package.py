@@ -11,8 +11,10 @@ from pairdb import AsyncClient, Client, Entry, Lease, Mirror, Transaction
 from pairdb.testing import Cluster
 
 README = (Path(__file__).parent.parent / "README.md").read_text()
-CLIENTS = (Path(__file__).parents[4] / "ops/docs/clients.md").read_text()
-BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README + CLIENTS)
+DOCS = Path(__file__).parents[4] / "ops/docs"
+DETAILS = (DOCS / "python-in-detail.md").read_text()
+CLIENTS = (DOCS / "clients.md").read_text()
+BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```$", README + DETAILS + CLIENTS)
 NAMES = [
     "tour",
     "transact",
@@ -20,11 +22,11 @@ NAMES = [
     "parts",
     "query",
     "unique",
-    "service",
-    "watch",
     "asyncio",
     "codec",
     "tests",
+    "service",
+    "watch",
     "mixed_reads",
 ]
 

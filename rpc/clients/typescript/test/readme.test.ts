@@ -8,9 +8,9 @@ import { FIELDS } from "../src/arguments.js";
 import { Client } from "../src/index.js";
 import { cluster } from "./support.js";
 
-// check.sh extracts the README's examples, so that they are checked and compiled with everything else.
+// check.sh extracts the examples of the README and of typescript-in-detail.md, and compiles them with the tests.
 const read = (path: string) => readFileSync(new URL(path, import.meta.url), "utf8");
-const [tour = "", service = ""] = [1, 6].map((n) => read(`../../test/readme/${n}.ts`));
+const [tour = "", service = ""] = [1, 10].map((n) => read(`../../test/readme/${n}.ts`));
 
 /** Runs an example, which must end by itself and without warnings, and returns its output. */
 async function run(example: number, more = ""): Promise<string> {
@@ -100,17 +100,17 @@ test("the service works, in at most 25 lines", async () => {
     while (!config.has("config/closed")) await sleep(5);
     await placeOrder("ada", "4", "pear").catch((error) => console.log(error.message));
     await lead(async (token) => (console.log(typeof token), db.close())).catch((error) => console.log(error.reason));`;
-  assert.equal(await run(7, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
+  assert.equal(await run(10, use), "3,2,1 2,1 3\nthe shop is closed\nbigint\nCLOSED\n");
 });
 
 test("the copy drops a key that the listing lacks", async () => {
-  assert.equal(await run(8), "Map(1) { 'ticket/2' => 'open' }\n");
+  assert.equal(await run(11), "Map(1) { 'ticket/2' => 'open' }\n");
 });
 
 test("the codec validates and converts", async () => {
-  assert.equal(await run(9), "1815\n");
+  assert.equal(await run(8), "1815\n");
 });
 
 test("the test passes", async () => {
-  assert.match(await run(10), /pass 1/);
+  assert.match(await run(9), /pass 1/);
 });
