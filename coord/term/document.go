@@ -211,9 +211,14 @@ func (d *Document) within(element jsontext.Value, path string) jsontext.Value {
 	if element.Kind() != '{' {
 		return nil
 	}
+	return d.readElement(element, []string{path}).valueOf(path)
+}
+
+// readElement finds some fields of an array's element. Only an object has any. The result is valid until the next call.
+func (d *Document) readElement(element jsontext.Value, paths []string) *Document {
 	if d.element == nil {
 		d.element = new(Document)
 	}
-	d.element.Read(element, []string{path})
-	return d.element.valueOf(path)
+	d.element.Read(element, paths)
+	return d.element
 }

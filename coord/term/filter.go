@@ -48,10 +48,15 @@ func (f Filter) Fields() (fields []string) {
 
 // Matches reports whether a document meets all conditions.
 func (f Filter) Matches(d *Document) bool {
-	for i := range f {
-		if !f[i].Holds(d) {
+	for len(f) > 0 {
+		together := f.sameArray()
+		if len(together) == 1 && !f[0].Holds(d) {
 			return false
 		}
+		if len(together) > 1 && !together.matchesElements(d) {
+			return false
+		}
+		f = f[len(together):]
 	}
 	return true
 }
@@ -62,13 +67,18 @@ func (c *Condition) Holds(d *Document) bool { return c.finds(d) != c.IsNegation(
 // finds reports whether the document's field has one of c.Terms.
 func (c *Condition) finds(d *Document) bool {
 	for term := range d.terms(c.Field) {
-		// The intervals are sorted, and do not overlap, so only the first that ends above the term can have it.
-		at := sort.Search(len(c.Terms), func(i int) bool { return string(term) < c.Terms[i].High })
-		if at < len(c.Terms) && c.Terms[at].Low <= string(term) {
+		if c.has(term) {
 			return true
 		}
 	}
 	return false
+}
+
+// has reports whether a term lies in c.Terms.
+func (c *Condition) has(term []byte) bool {
+	// The intervals are sorted, and do not overlap, so only the first that ends above the term can have it.
+	at := sort.Search(len(c.Terms), func(i int) bool { return string(term) < c.Terms[i].High })
+	return at < len(c.Terms) && c.Terms[at].Low <= string(term)
 }
 
 // ParseFilter reads a JSON object that maps each field to a value, or to an object of operators and values:
