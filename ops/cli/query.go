@@ -105,6 +105,9 @@ func (g *queryCommand) checkFlags() error {
 		return wrongUsage("-by needs -count")
 	case len(g.countBy) > 0 && (q.Limit > 0 || q.Offset > 0):
 		return wrongUsage("-by counts all keys that match; leave out -limit and -offset")
+	case strings.Contains(strings.Join(g.countBy, ""), ","):
+		// -order-by takes commas. Here they would name a field that no key has, and give one group for null.
+		return wrongUsage("a field of -by has a comma, want the flag for each field, as in: -by author -by month")
 	case q.Offset > 0 && g.orderBy == "" && !q.Scan:
 		return wrongUsage("-offset needs -order-by or -scan")
 	}
