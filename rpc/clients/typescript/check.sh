@@ -15,7 +15,7 @@ awk '/^```$/ { file = "" } file { print > file } /^```ts$/ { file = "test/readme
 # These processes are too short to gain from Node's optimizing compilers.
 node="node --no-opt --liftoff-only"
 $node node_modules/.bin/prettier --check --log-level warn --config package.json src test README.md "$recipes"
-$node node_modules/.bin/tsc
+$node node_modules/.bin/tsc --project test
 
 # All tests but those of the recipes share one process and one cluster.
 (cd dist && printf 'import "./%s";\n' test/*.test.js >all.js)
