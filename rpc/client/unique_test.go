@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -46,10 +45,13 @@ func refusalAfter(t *testing.T, reason string, outcome Outcome, opts Options) *E
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
 	opts.Connections = 1
 	opts.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dial)}
-	c := must.Value(Dial("passthrough:///refusing", opts))(t)
+	c, err := Dial("passthrough:///refusing", opts)
+	if err != nil {
+		t.Fatal(err)
+	}
 	defer c.Close()
 
-	err := c.Put(t.Context(), "user/2", nil)
+	err = c.Put(t.Context(), "user/2", nil)
 	refusal, _ := errors.AsType[*Error](err)
 	if !errors.Is(err, ErrNotUnique) {
 		t.Fatalf("the write ends with %v", err)

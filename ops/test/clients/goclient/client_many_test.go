@@ -39,14 +39,14 @@ func TestKeys(t *testing.T) {
 		}
 		got = append(got, key)
 	}
-	if !slices.Equal(got, want) || asked != 6 {
-		t.Errorf("%d keys from %d requests, want %d from 5 and a retry", len(got), asked, len(want))
+	if !slices.Equal(got, want) || asked != 5 {
+		t.Errorf("%d keys from %d requests, want %d from 4 and a retry", len(got), asked, len(want))
 	}
 	for range c.Keys(ctx, "a") {
 		break
 	}
-	if asked != 7 {
-		t.Errorf("%d requests after the end of the loop", asked-7)
+	if asked != 6 {
+		t.Errorf("%d requests after the end of the loop", asked-6)
 	}
 	e.before = func(bool, bool, string) error { return coord.ErrTenantNotFound }
 	rounds := 0
