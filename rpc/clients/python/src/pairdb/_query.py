@@ -192,5 +192,5 @@ def _members(**fields: object) -> bytes:
 
 
 async def _read_exactly(response: Response) -> Any:
-    """Parse a response as `Entry.json` parses a value, so that a group's number finds its members again."""
+    """Parse a response as `Entry.json` parses a value, so that a group's number equals the one in its members."""
     return json.loads(response.content, parse_float=to_float)
