@@ -31,7 +31,8 @@ type neighbour struct {
 	first     time.Time // first is when the first transfer was acknowledged.
 }
 
-// addNeighbours creates a tenant with three replicas, and one with five.
+// addNeighbours creates a tenant with three replicas, and one with five. The second has limits, and a rate that its
+// transfers exceed.
 func (r *round) addNeighbours() {
 	for _, rule := range rules {
 		if rule != r.placement.Rule {
@@ -42,6 +43,8 @@ func (r *round) addNeighbours() {
 			r.neighbours = append(r.neighbours, &neighbour{id: id, client: c})
 		}
 	}
+	r.cluster.Run("tenant", "set-limits", r.neighbours[1].id,
+		"-operations", "1", "-bytes", "100000", "-concurrency", "4", "-stored-bytes", "100000000")
 	if r.placement.Rule == ring.ByTenant {
 		r.pad("by-key") // The records of "default" are on only some of the machines.
 	}
