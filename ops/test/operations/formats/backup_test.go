@@ -28,6 +28,9 @@ func TestBackupsAreRestored(t *testing.T) {
 		if hasVersion6(release) {
 			wantIndex(t, dev)
 		}
+		if hasVersion7(release) {
+			wantVersion7(t, dev)
+		}
 	})
 }
 

@@ -63,6 +63,9 @@ func testCluster(t *testing.T, kind string, except ...string) {
 		if hasVersion6(release) {
 			wantIndex(t, coordinator)
 		}
+		if hasVersion7(release) {
+			wantVersion7(t, coordinator)
+		}
 		if filepath.Base(release) != firstRelease {
 			got := must.Value(client.Transact(t.Context(), transactOnce()))(t)
 			if !got.IsDuplicate || string(got.Results[1].Value) != "5" {

@@ -76,6 +76,7 @@ func (r *recording) record(backups string) {
 	r.write(inFullBackup)
 	r.writeOthers()
 	r.recordIndex()
+	r.recordVersion7()
 	revocation := &pb.RevokeTokensRequest{Subject: revokedSubject}
 	r.observed.RevokedBefore = must.Value(r.client.RevokeTokens(r.Context(), revocation))(r.T).IssuedBefore
 
