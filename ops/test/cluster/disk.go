@@ -25,6 +25,7 @@ type disk struct {
 	vfs.FS
 	size  atomic.Pointer[diskSize] // size is nil until Node.LimitDisk.
 	read  atomic.Int64             // read counts the bytes that were read from tables.
+	wrote atomic.Int64             // wrote counts the bytes that were written to tables.
 	delay atomic.Int64             // delay is the duration of a sync of the log.
 
 	mu      sync.Mutex
@@ -104,6 +105,9 @@ func (d *disk) endOfStall() <-chan struct{} {
 // TableBytesRead returns how much the node has read from its tables since it started.
 func (n *Node) TableBytesRead() int64 { return n.running.Load().disk.read.Load() }
 
+// TableBytesWritten returns how much the node's flushes and compactions have written since it started.
+func (n *Node) TableBytesWritten() int64 { return n.running.Load().disk.wrote.Load() }
+
 func (d *disk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := d.FS.Open(name, opts...)
 	if err != nil || !strings.HasSuffix(name, ".sst") {
@@ -122,6 +126,11 @@ func (f tableFile) ReadAt(b []byte, offset int64) (int, error) {
 	return f.File.ReadAt(b, offset)
 }
 
+func (f tableFile) Write(b []byte) (int, error) {
+	f.disk.wrote.Add(int64(len(b)))
+	return f.File.Write(b)
+}
+
 func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := d.FS.Create(name, category)
 	return d.wrap(name, f), err
@@ -133,10 +142,15 @@ func (d *disk) ReuseForWrite(old, name string, category vfs.DiskWriteCategory) (
 }
 
 func (d *disk) wrap(name string, f vfs.File) vfs.File {
-	if f == nil || !strings.HasSuffix(name, ".log") {
-		return f
+	switch {
+	case f == nil:
+		return nil
+	case strings.HasSuffix(name, ".log"):
+		return logFile{f, d}
+	case strings.HasSuffix(name, ".sst"):
+		return tableFile{f, d}
 	}
-	return logFile{f, d}
+	return f
 }
 
 type logFile struct {

@@ -71,14 +71,16 @@ func TestBackup_BackupsAndRepairsReadWhatHasChanged(t *testing.T) {
 	}
 	scenario{config, func(c *cluster.Cluster) {
 		nodes := c.Nodes()
+		// Memtables have random sizes, so any write can start a compaction, which reads what it writes.
+		readBytes := func(n *cluster.Node) int64 { return n.TableBytesRead() - n.TableBytesWritten() }
 		readsAtMost := func(what string, percent float64, work func()) {
 			var before []int64
 			for _, n := range nodes {
-				before = append(before, n.TableBytesRead())
+				before = append(before, readBytes(n))
 			}
 			work()
 			for i, n := range nodes {
-				read := 100 * float64(n.TableBytesRead()-before[i]) / (keys * size)
+				read := 100 * float64(readBytes(n)-before[i]) / (keys * size)
 				t.Logf("%s: %s has read %.1f %% of its values", what, n.ID, read)
 				expect(c, what+" is within its limit on "+n.ID, read <= percent, true)
 			}
