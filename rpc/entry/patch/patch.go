@@ -1,11 +1,11 @@
 // Package patch changes some fields of a JSON object, in the manner of MongoDB's update operators:
 //
-// A patch is a step of a transaction (entry.PatchStep), also when it is sent alone. So it is atomic and safe to retry
-// as any transaction is, and storage nodes see an ordinary write.
-//
 //	{"where": {"left": {">": 0}}, "add": {"left": -1}, "set": {"buyer.name": "ada"}, "remove": ["note"]}
 //
 // Paths and conditions are those of package term.
+//
+// A patch is a step of a transaction (entry.PatchStep), also when it is sent alone. So it is atomic and safe to retry
+// as any transaction is, and storage nodes see an ordinary write.
 //
 // The invariant: the bytes outside the edited members stay as they are, and the result does not depend on the order of
 // the edits. So a document is never decoded and encoded again. One pass finds the members, and a second splices them.
