@@ -90,6 +90,23 @@ func patchUser(t *testing.T, c *client.Client) error {
 	return err
 }
 
+// expectGroups counts the stored orders by their status.
+func expectGroups(t *testing.T, c *client.Client) error {
+	stored := client.Where{"status": client.Where{"in": []string{"open", "paid"}}}
+	groups, err := c.CountBy(t.Context(), []string{"status"}, client.Query{Prefix: "order/", Where: stored})
+	if err != nil {
+		return err
+	}
+	var got []string
+	for _, group := range groups {
+		got = append(got, fmt.Sprintf("%s %d", group.Values[0], group.Count))
+	}
+	if want := []string{`"open" 2`, `"paid" 1`}; !slices.Equal(got, want) {
+		return fmt.Errorf("the orders by their status are %v, want %v", got, want)
+	}
+	return nil
+}
+
 func expectUnfinished(t *testing.T, err error, text string) {
 	t.Helper()
 	if !errors.Is(err, client.ErrUpgradeUnfinished) || !strings.Contains(err.Error(), text) {
@@ -103,6 +120,7 @@ func checkOldCoordinator(m *harness.Member) {
 	c := m.Client(client.Options{})
 	defer c.Close()
 	expectUnfinished(m.T, patchUser(m.T, c), advice)
+	expectUnfinished(m.T, expectGroups(m.T, c), advice)
 	m.Expect(1, "malformed", strings.Fields(createElementsIndex)...)
 	m.Expect(1, advice, "patch", "user/ada", `{"add": {"visits": 1}}`)
 	m.Expect(1, advice, strings.Fields(createUniqueIndex)...)
@@ -114,6 +132,7 @@ func checkBeforeFinish(m *harness.Member) {
 	c := m.Client(client.Options{})
 	defer c.Close()
 	must.Succeed(m.T, patchUser(m.T, c))
+	must.Succeed(m.T, expectGroups(m.T, c))
 	m.Expect(1, advice, strings.Fields(createUniqueIndex)...)
 	m.Expect(1, advice, strings.Fields(createElementsIndex)...)
 	expectUnfinished(m.T, expectKeys(m.T, c, "order/", manyStates(), "order/1"), advice)

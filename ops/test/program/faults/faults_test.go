@@ -116,7 +116,7 @@ func TestFaults(t *testing.T) {
 			if interrupted.Err() == nil {
 				total.add(r)
 				r.judge()
-				total.countCommits(r)
+				total.addMetrics(r)
 				if partitioned() {
 					r.judgeBackups(total)
 				}
@@ -136,6 +136,9 @@ func TestFaults(t *testing.T) {
 	}
 	if partitioned() && interrupted.Err() == nil && min(total.inOneRound, total.withLocks) == 0 {
 		t.Error("the run lacks one of the two kinds of commit")
+	}
+	if partitioned() && interrupted.Err() == nil && total.rateLimited == 0 {
+		t.Error("the tenant with limits has never reached them")
 	}
 	if *faultsQuick && total.slow > 0 {
 		t.Errorf("%d operations took more than %v although everything that they needed was available",

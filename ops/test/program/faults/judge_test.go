@@ -189,7 +189,11 @@ func (r *round) run(ctx context.Context) {
 	r.load.Run(1, 8*pause, judgedLater(func(_, _ int) { _, _ = r.queue.consume(context.Background()) }))
 	for i, other := range r.neighbours {
 		rng := rand.New(rand.NewPCG(uint64(i), ^r.seed))
-		r.load.Run(1, 20*pause, judgedLater(func(_, _ int) { other.transfer(rng) }))
+		between := 20 * pause
+		if other.limited {
+			between = pause
+		}
+		r.load.Run(1, between, judgedLater(func(_, _ int) { other.transfer(rng) }))
 	}
 	<-ctx.Done()
 	r.ended = time.Now()

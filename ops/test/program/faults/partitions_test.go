@@ -27,12 +27,12 @@ var rules = []ring.PartitionRule{ring.ByKey, ring.ByTag, ring.ByTenant}
 type neighbour struct {
 	id        string
 	client    *client.Client
+	limited   bool // limited is set if the tenant has a rate, which its worker tries to exceed.
 	transfers int
 	first     time.Time // first is when the first transfer was acknowledged.
 }
 
-// addNeighbours creates a tenant with three replicas, and one with five. The second has limits, and a rate that its
-// transfers exceed.
+// addNeighbours creates a tenant with three replicas, and one with five. The second has limits.
 func (r *round) addNeighbours() {
 	for _, rule := range rules {
 		if rule != r.placement.Rule {
@@ -43,6 +43,7 @@ func (r *round) addNeighbours() {
 			r.neighbours = append(r.neighbours, &neighbour{id: id, client: c})
 		}
 	}
+	r.neighbours[1].limited = true
 	r.cluster.Run("tenant", "set-limits", r.neighbours[1].id,
 		"-operations", "1", "-bytes", "100000", "-concurrency", "4", "-stored-bytes", "100000000")
 	if r.placement.Rule == ring.ByTenant {

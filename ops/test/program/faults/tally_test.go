@@ -28,8 +28,9 @@ type tally struct {
 
 	backups map[string]int // backups counts those that began under faults and succeeded, by level.
 
-	// These count commits by their kind. They are too low, because a process forgets its counts when it restarts.
-	inOneRound, withLocks int
+	// These are sums of the coordinators' metrics. They are too low, because a process that restarts forgets its own.
+	inOneRound, withLocks int // commits, by their kind
+	rateLimited           int // requests that a tenant's limits have rejected
 }
 
 func newTally() *tally {
@@ -90,9 +91,10 @@ func (t *tally) add(r *round) {
 	}
 }
 
-// countCommits adds the transactions that the coordinators have committed since their last start.
-func (t *tally) countCommits(r *round) {
+// addMetrics adds what the coordinators have counted since their last start.
+func (t *tally) addMetrics(r *round) {
 	for _, s := range r.coordinators() {
+		t.rateLimited += int(harness.Metric(r.t, s.Process, "coordinator_rate_limited_total"))
 		for path := range coord.CommitPaths {
 			name := fmt.Sprintf("coordinator_transaction_paths_total{path=%q}", coord.CommitPath(path))
 			count := int(harness.Metric(r.t, s.Process, name))
@@ -167,6 +169,7 @@ func (t *tally) table(faults []fault) string {
 	fmt.Fprintf(&text, "\n%d other failures were conditional writes that a plain write left in doubt", t.overtaken)
 	fmt.Fprintf(&text, "\nat least %d transactions committed in one round, and %d with locks",
 		t.inOneRound, t.withLocks)
+	fmt.Fprintf(&text, "\nat least %d requests were rejected by a tenant's limits", t.rateLimited)
 	for _, level := range slices.Sorted(maps.Keys(t.backups)) {
 		fmt.Fprintf(&text, "\n%d %s backups were made under faults, and restored", t.backups[level], level)
 	}
