@@ -25,6 +25,22 @@ func TestTermConditionsOnOneArrayHoldTogetherAsEachDoesAlone(t *testing.T) {
 	}
 }
 
+// A value is charged by its bytes, so more conditions must not cost more passes over it.
+func TestTermOneReadOfAnElementServesAllConditions(t *testing.T) {
+	filter, err := ParseFilter(`{"i[].a":1,"i[].b":{">":1,"!=":5},"i[].c.d":3}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var d Document
+	d.Read([]byte(`{"i":[{},{"a":1,"b":2,"c":{"d":3}}]}`), filter.Fields())
+	if !filter.Matches(&d) {
+		t.Fatal("the document does not match")
+	}
+	if found := len(d.element.members); found != 3 {
+		t.Errorf("the last read of an element has looked for %d fields, want all 3", found)
+	}
+}
+
 // matchEachAlone compares a filter with its single conditions, for each array as the field i.
 func matchEachAlone(t *testing.T, where string, arrays []string) {
 	t.Helper()

@@ -3,6 +3,7 @@ package operations_test
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -87,6 +88,38 @@ func TestBackup_UndoMarksTheKeysOfATransactionWithAConflict(t *testing.T) {
 			s.expectCaveats(decisions["ticket/1"], "conflict {}")
 			s.expect("torn keys", result.Torn.Count, "1")
 		}
+	})
+}
+
+// The log names the subject of a patch, so an undo can tell a bad one from a good one. A patch whose condition fails
+// has written nothing, and so is no conflict.
+func TestBackup_UndoTakesBackPatches(t *testing.T) {
+	withTickets(t, func(s *ticketSite) {
+		patch := func(subject, key string, where client.Where) error {
+			defer time.Sleep(time.Second) // The line reaches the log.
+			req := client.PatchRequest{Key: key, Where: where, Add: map[string]any{"n": 1}}
+			_, err := s.clients[[2]string{subject, s.tenant}][0].Patch(s.Context(), req)
+			return err
+		}
+		s.commit("checkout", `{"n":0}`, "bad", "good", "both")
+		s.options.From = s.backUpAll()
+		s.Must(patch(badSubject, "bad", nil))
+		s.Must(patch(badSubject, "both", nil))
+		s.Must(patch("checkout", "good", nil))
+		s.Must(patch("checkout", "both", nil))
+		err := patch("checkout", "bad", client.Where{"n": 7})
+		if !errors.Is(err, client.ErrPatchConditionNotMet) {
+			s.Errorf("a patch with a false condition: %v", err)
+		}
+		s.options.To = s.backUpAll()
+
+		decisions, _ := s.undo(progress.Silent{})
+		s.expectCaveats(decisions["bad"], "restore {}")
+		s.expectCaveats(decisions["both"], "conflict {}")
+		c := s.clients[[2]string{"checkout", s.tenant}][0]
+		values, err := c.GetMany(s.Context(), []string{"bad", "both", "good"})
+		s.Must(err)
+		s.expect("the values", fmt.Sprintf("%s", values), `map[bad:{"n":0} both:{"n":2} good:{"n":1}]`)
 	})
 }
 

@@ -73,6 +73,33 @@ func TestRepeatedPatchReturnsTheSameSums(t *testing.T) {
 	})
 }
 
+func TestWatchGetsTheWholeDocumentOfAPatch(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		e.put(t, "k", `{"title":"a","views":1}`)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+
+		var values []string
+		for update, err := range c.Watch(ctx, client.WatchRequest{Prefix: "k", Values: true}) {
+			must.Succeed(t, err)
+			if len(update.Changes) == 0 {
+				continue
+			}
+			values = append(values, string(update.Changes[0].Value))
+			if values[0] != values[len(values)-1] {
+				break
+			}
+			if len(values) == 1 {
+				must.Value(c.Patch(ctx, countView("k")))(t)
+			}
+		}
+		if got := values[len(values)-1]; got != `{"title":"a","views":2}` {
+			t.Errorf("the watch has reported %q", values)
+		}
+	})
+}
+
 func TestPatchInDoubtCountsOnce(t *testing.T) {
 	t.Parallel()
 	for _, idempotent := range []bool{false, true} {
