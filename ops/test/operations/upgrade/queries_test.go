@@ -121,7 +121,7 @@ func checkOldCoordinator(m *harness.Member) {
 	defer c.Close()
 	expectUnfinished(m.T, patchUser(m.T, c), advice)
 	expectUnfinished(m.T, expectGroups(m.T, c), advice)
-	m.Expect(1, "malformed", strings.Fields(createElementsIndex)...)
+	m.Expect(1, advice, strings.Fields(createElementsIndex)...)
 	m.Expect(1, advice, "patch", "user/ada", `{"add": {"visits": 1}}`)
 	m.Expect(1, advice, strings.Fields(createUniqueIndex)...)
 }

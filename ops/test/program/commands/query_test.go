@@ -32,6 +32,7 @@ func TestQueryAndIndexCommands(t *testing.T) {
 	p.Expect(2, "text needs quotes", "query", "order/", "status=classified")
 	p.Expect(2, "twice", "query", "order/", "cents=1", "cents=2")
 	p.Expect(2, "comma", "index", "create", "-tenants", "*", "order/", "status,cents")
+	p.Expect(1, "malformed", "index", "create", "-tenants", "*", "order/", "items[].sku", "a..b")
 	p.Expect(0, "100 %", "index", "list")
 
 	harness.Eventually(t, harness.StartTimeout, p.Logged(`index="order/ status cents" visited=`))
