@@ -180,11 +180,13 @@ func (p conditionalTests) repeatConditions(t *testing.T) {
 	}
 }
 
-// Clients add an item each to one cart at the same time, and all items are there.
+// Clients add an item each to one cart at the same time, and each acknowledged item is there once.
+// A Paxos round that stalls while the key keeps changing ends in doubt. Its item is there at most once.
 func (p conditionalTests) fillCart(t *testing.T) {
 	const clients = 20
+	var outcomes [clients]error
 	p.all(clients, func(i int, c *client.Client) {
-		if err := c.Update(t.Context(), "cart", func(old []byte) ([]byte, error) {
+		outcomes[i] = c.Update(t.Context(), "cart", func(old []byte) ([]byte, error) {
 			var items []int
 			if old != nil {
 				if err := json.Unmarshal(old, &items); err != nil {
@@ -192,10 +194,9 @@ func (p conditionalTests) fillCart(t *testing.T) {
 				}
 			}
 			return json.Marshal(append(items, i))
-		}); err != nil {
-			t.Errorf("item %d: %v", i, err)
-		}
+		})
 	})
+
 	value, err := p.connect(0).Get(t.Context(), "cart")
 	if err != nil {
 		t.Fatal(err)
@@ -204,13 +205,28 @@ func (p conditionalTests) fillCart(t *testing.T) {
 	if err := json.Unmarshal(value, &items); err != nil {
 		t.Fatal(err)
 	}
-	seen := map[int]bool{}
+	copies := map[int]int{}
 	for _, item := range items {
-		seen[item] = true
+		copies[item]++
 	}
-	if len(items) != clients || len(seen) != clients {
-		t.Errorf("the cart has %d items, %d different ones, want %d: %v", len(items), len(seen), clients, items)
+
+	doubts := 0
+	for item, err := range outcomes {
+		switch {
+		case inDoubt(err) && copies[item] <= 1:
+			doubts++
+		case err != nil || copies[item] != 1:
+			t.Errorf("item %d is in the cart %d times, after the error %v: %v", item, copies[item], err, items)
+		}
 	}
+	if doubts > clients/2 {
+		t.Errorf("%d of %d updates are in doubt: %v", doubts, clients, errors.Join(outcomes[:]...))
+	}
+}
+
+func inDoubt(err error) bool {
+	failed, ok := errors.AsType[*client.Error](err)
+	return ok && failed.Outcome == client.InDoubt
 }
 
 // Clients increment a number through all coordinators. Each result occurs once, and the sum
@@ -227,9 +243,8 @@ func (p conditionalTests) count(t *testing.T) {
 		for range each {
 			n, err := c.Increment(t.Context(), client.IncrementRequest{Key: "counter", Delta: 1})
 			mu.Lock()
-			var failed *client.Error
 			switch {
-			case errors.As(err, &failed) && failed.Outcome == client.InDoubt:
+			case inDoubt(err):
 				doubts++
 			case err != nil || seen[n]:
 				t.Errorf("result %d, seen before: %v; %v", n, seen[n], err)

@@ -37,10 +37,6 @@ func clientContinues(t *testing.T, p *harness.Cluster, fault func(during func())
 	l := harness.NewLoad(t)
 	// A write in doubt may take effect after the fault, so each key is written once.
 	var write harness.Step = func(worker, n int) error { return l.Write(c.Put, fmt.Sprint(worker, "/", n), 10) }
-	inDoubt := func(err error) bool {
-		_, outcome := harness.InfoOf(err)
-		return outcome == string(client.InDoubt)
-	}
 	l.Run(workers, pause, write.Excusing(inDoubt), func(_, _ int) error {
 		_, err := c.Get(t.Context(), "warm")
 		return err
