@@ -137,7 +137,7 @@ cluster: ## the real engine in virtual time with random faults; RUNS=n runs, fro
 	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults $(if $(WIDE),-v -cluster.only-wide) \
 		-cluster.runs=$(or $(RUNS),100) -cluster.seed=$(or $(SEED),1)
 
-month: ## a quiet month in virtual time, in which nothing may grow; DAYS=n, a multiple of 4; minutes for each day
+month: ## a quiet month in virtual time, in which nothing may grow; DAYS=n, a multiple of 4; a minute for each day
 	$(TEST) ./ops/test/engine -run QuietMonth -count=1 -cpu 1 -v -timeout 0 \
 		-quiet.days=$(or $(DAYS),28) -quiet.day=24h
 
@@ -149,7 +149,7 @@ faults: build ## real processes under load with random faults; FOR=1m, SEED, FAU
 fuzz: ## all fuzz targets, each for FUZZTIME=30s
 	.ci/fuzz
 
-scale: build ## topology changes, lost disks, repairs and tombstones at full size; about 15 minutes
+scale: build ## topology changes, lost disks, repairs and tombstones at full size; about 5 minutes
 	$(PROGRAM) $(TEST) -tags soak ./ops/test/operations/topology -parallel 1 -count=1 -v -timeout 30m \
 		-run 'Test(TopologyUnderLoad|ReplacedDiskIsRebuilt|ReplicasConverge|EqualReplicas|TombstonesAreForgotten)' \
 		-topology.keys=100000 -repair.keys=1000000
