@@ -73,7 +73,7 @@ func (*memory) Heartbeat() coord.Heartbeat {
 
 func (*memory) Close() error { return nil }
 
-// startOnMemory starts an engine in real time. The harness would add allocations and latency.
+// startOnMemory starts an engine without the harness, which would add allocations and latency.
 func startOnMemory(tb testing.TB) *engine.Coordinator {
 	tb.Helper()
 	return startOnMemoryFor(tb, coord.PathOneRound)
@@ -256,21 +256,24 @@ func stampedWrite(idempotencyKey string) coord.WriteRequest {
 }
 
 // These replicas finish each call at once. So a write that leaves no step to another goroutine ends within StartWrite.
+// The time is virtual, because a stalled process loses the lease of its tenants, which a goroutine then renews.
 func TestReceipt_StampedWriteNeedsNoGoroutine(t *testing.T) {
-	e := startOnMemory(t)
-	put(t, e, "k", "v", coord.Quorum)
+	run(t, func(t *testing.T) {
+		e := startOnMemory(t)
+		put(t, e, "k", "v", coord.Quorum)
 
-	for i := range 100 {
-		request := stampedWrite(fmt.Sprint("call-", i))
-		ended := new(atomic.Bool)
-		request.Trace = &coord.Trace{Ended: func(*coord.Trace) { ended.Store(true) }}
-		w := newWaiter()
-		e.KV.StartWrite(t.Context(), request, w)
-		if !ended.Load() {
-			t.Fatalf("write %d has steps left after StartWrite", i)
+		for i := range 100 {
+			request := stampedWrite(fmt.Sprint("call-", i))
+			ended := new(atomic.Bool)
+			request.Trace = &coord.Trace{Ended: func(*coord.Trace) { ended.Store(true) }}
+			w := newWaiter()
+			e.KV.StartWrite(t.Context(), request, w)
+			if !ended.Load() {
+				t.Fatalf("write %d has steps left after StartWrite", i)
+			}
+			must.Succeed(t, w.wait(t))
 		}
-		must.Succeed(t, w.wait(t))
-	}
+	})
 }
 
 // stampedWriteAllocations includes the round of Paxos for the record, and the replicas' copies of it.
