@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/tier"
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 // unfriendlyData describes keys under "d/" that make some calls costly. An index has their array "tags".
@@ -132,6 +133,8 @@ func (b bill) unpaid(data unfriendlyData) string {
 		return "the bytes that the nodes send"
 	case b.logged > paid:
 		return "the bytes that the nodes log"
+	case virtualtime.RaceDetector: // The detector changes what is allocated, so memory is checked without it.
+		return ""
 	case b.allocated > copies*paid+idleMemory: // No call holds more memory than it allocates.
 		return "the memory"
 	}
