@@ -38,8 +38,8 @@ func (n *Node) forget(ctx context.Context, h coord.Header, req coord.ForgetReque
 
 	resp := coord.ForgetResponse{Horizon: n.horizon.current.Load(), Keyspaces: n.stamped.keyspaces()}
 	resp.Highest = max(resp.Horizon, n.promises.Stored())
-	for at := range n.lowWaterMarks {
-		resp.Highest = max(resp.Highest, n.lowWaterMarks[at].Load())
+	for at := range n.lowWaterMarks.stored {
+		resp.Highest = max(resp.Highest, n.lowWaterMarks.stored[at].Load())
 	}
 	return resp, n.epoch.check(h.Epoch)
 }

@@ -16,14 +16,27 @@ import (
 
 // lowWaterMarks holds, for each range of tokens, the timestamp that new versions must exceed: the highest of a dropped
 // tombstone or of a Paxos promise far in the future. Marks only rise, and do so before the drop becomes visible.
-type lowWaterMarks [1 << coord.RangeBits]atomic.Int64
+type lowWaterMarks struct {
+	current [1 << coord.RangeBits]atomic.Int64 // current has the marks that apply to this node's calls.
+	// stored has the marks on disk. These also cover the promises that the node has made since its start, and so are
+	// for whoever lacks its memory: the node after a restart, or another node that takes over the range.
+	stored [1 << coord.RangeBits]atomic.Int64
+}
 
-func (m *lowWaterMarks) of(t ring.Token) int64 { return m[coord.RangeOf(t)].Load() }
+func (m *lowWaterMarks) of(t ring.Token) int64 { return m.current[coord.RangeOf(t)].Load() }
 
 // raise lifts the timestamp that new versions in a token range must exceed. The timestamp never falls.
 func (m *lowWaterMarks) raise(w *writer, at uint16, timestamp int64) {
-	if timestamp > m[at].Load() {
-		m[at].Store(timestamp)
+	m.store(w, at, timestamp)
+	if timestamp > m.current[at].Load() {
+		m.current[at].Store(timestamp)
+	}
+}
+
+// store is like raise, but takes effect only after a restart (see acceptor.Cover).
+func (m *lowWaterMarks) store(w *writer, at uint16, timestamp int64) {
+	if timestamp > m.stored[at].Load() {
+		m.stored[at].Store(timestamp)
 		w.PutNumber(string(layout.LowWaterKey(at)), uint64(timestamp))
 	}
 }
@@ -45,15 +58,16 @@ func (m *lowWaterMarks) lose(w *writer, l *loss) {
 	}
 	w.RemoveAll(layout.LowWater)
 	w.whenDurable(func() {
-		for at := range m {
-			m[at].Store(0)
+		for at := range m.stored {
+			m.current[at].Store(0)
+			m.stored[at].Store(0)
 		}
 	})
 }
 
 func (m *lowWaterMarks) save(w *writer) {
-	for at := range m {
-		if mark := m[at].Load(); mark != 0 {
+	for at := range m.stored {
+		if mark := m.stored[at].Load(); mark != 0 {
 			w.PutNumber(string(layout.LowWaterKey(uint16(at))), uint64(mark))
 		}
 	}
@@ -64,7 +78,10 @@ func (m *lowWaterMarks) load(db *pebble.DB, _ *writer) error {
 		if len(key) != 2 || len(value) != 8 {
 			return fmt.Errorf("read low-water mark %x: %w", key, coord.ErrCorrupt)
 		}
-		m[binary.BigEndian.Uint16(key)].Store(int64(binary.BigEndian.Uint64(value)))
+		at := binary.BigEndian.Uint16(key)
+		mark := int64(binary.BigEndian.Uint64(value))
+		m.current[at].Store(mark)
+		m.stored[at].Store(mark)
 		return nil
 	})
 }
@@ -80,8 +97,8 @@ func (n *Node) exchangeLowWaterMarks(
 	// Each low-water mark includes this node's Paxos promises, so that a node that takes over the range keeps them.
 	var all []coord.LowWaterMark
 	promised := n.promises.beforeEpoch.Load()
-	for at := range n.lowWaterMarks {
-		if timestamp := max(n.lowWaterMarks[at].Load(), promised); timestamp != 0 {
+	for at := range n.lowWaterMarks.stored {
+		if timestamp := max(n.lowWaterMarks.stored[at].Load(), promised); timestamp != 0 {
 			all = append(all, coord.LowWaterMark{Range: uint16(at), Timestamp: timestamp})
 		}
 	}

@@ -166,7 +166,7 @@ func (d *promiseDisk) Cover(key *coord.Position, cover acceptor.Cover) {
 		d.promises.single.save(d.w)
 	}
 	if cover.LowWaterMark != 0 {
-		d.promises.lowWater.raise(d.w, coord.RangeOf(key.Token), cover.LowWaterMark)
+		d.promises.lowWater.store(d.w, coord.RangeOf(key.Token), cover.LowWaterMark)
 	}
 }
 

@@ -42,7 +42,7 @@ func Admit(
 	// A repair carries a version that a quorum has accepted, so no promise can stand against it. Any other version is
 	// checked even if it is below held. Otherwise two proposals that replace the same version could both get a quorum.
 	if intent != coord.IntentRepair {
-		promised = effectivePromise(held, lowWater, promised, incoming, wall, maxOffset)
+		promised = effectivePromise(held, lowWater, promised)
 		if incoming.Ballot().Compare(promised) < 0 {
 			return false, &coord.PreemptedError{Above: promised.Timestamp}
 		}
@@ -62,19 +62,14 @@ func Admit(
 }
 
 // effectivePromise returns the ballot that an uncommitted version must reach. The arguments are those of Admit.
-func effectivePromise(
-	held *coord.Head, lowWater int64, promised coord.Ballot, incoming *coord.Head,
-	wall time.Time, maxOffset time.Duration,
-) coord.Ballot {
+func effectivePromise(held *coord.Head, lowWater int64, promised coord.Ballot) coord.Ballot {
 	// Accepting a conditional version has promised its ballot too.
 	if held.Conditional() && held.Ballot().Compare(promised) > 0 {
 		promised = held.Ballot()
 	}
 
-	// The low-water mark contains the promises of the range's former replicas. But this replica also stores a promise
-	// far ahead of the clock as that mark, which must not reject the very proposal that the promise was made for.
-	passesLowWater := incoming.Ballot() == promised && lowWater > wall.Add(maxOffset).UnixNano()
-	if lowWater >= promised.Timestamp && !passesLowWater {
+	// The low-water mark contains the promises of the range's former replicas.
+	if lowWater >= promised.Timestamp {
 		return coord.Ballot{Timestamp: lowWater, Writer: lastWriter}
 	}
 	return promised

@@ -22,8 +22,8 @@ const (
 // Promises are the ballots that a replica has promised, by key. The promises are kept in memory. The replica stores
 // only an upper bound of all promises, and after a restart every key counts as promised up to the bound.
 //
-// A ballot far ahead of the clock must not move all keys into the future. The replica stores such a ballot as the
-// low-water mark of the key's range instead of raising the bound.
+// A ballot far ahead of the clock must not move all keys into the future. Instead of raising the bound, the replica
+// stores such a ballot as the low-water mark that the key's range will have after a restart.
 //
 // Promises also tell whether a change may have been proposed that the replica has not received (see
 // coord.Call.Undecided). The answer is per key while the key's promise is in memory, then per range, and after a
@@ -45,6 +45,8 @@ type Promises struct {
 	// The promises are kept in two generations. New promises go to recent, and rotate evicts all of older at once.
 	recent, older map[coord.Position]promise
 	rotatedAt     time.Duration // rotatedAt is the replica's running time at the last rotation.
+	// forgottenByRange holds, by token range, the highest timestamp among the evicted promises that were far ahead.
+	forgottenByRange map[uint16]int64
 	// undecidedByRange holds, by token range, the highest timestamp of a change that may still be in flight for a key
 	// whose promise was evicted.
 	undecidedByRange map[uint16]int64
@@ -69,8 +71,12 @@ type promise struct {
 
 // Cover is what a replica must store before responding, so that a promise survives a restart.
 type Cover struct {
-	Stored       int64 // Stored is the new upper bound of all promised ballots' timestamps, or 0 if the bound stays.
-	LowWaterMark int64 // LowWaterMark is a timestamp that new versions in the key's range must exceed, or 0.
+	// Stored is the new upper bound of all promised ballots' timestamps, or 0 if the bound stays.
+	Stored int64
+	// LowWaterMark is a timestamp that new versions in the key's range must exceed after a restart, or 0.
+	// It must not apply earlier. Otherwise the round of one key would preempt the range's other keys, and make their
+	// expiries undecided. Their rounds would raise the mark in turn, faster than the clock can catch up.
+	LowWaterMark int64
 }
 
 // NewPromises returns the Paxos promises of a starting replica, where every key counts as promised up to the timestamp
@@ -82,6 +88,7 @@ func NewPromises(stored int64, wall func() time.Time, maxOffset time.Duration) *
 		boundAtStart:     stored,
 		bound:            stored,
 		recent:           map[coord.Position]promise{},
+		forgottenByRange: map[uint16]int64{},
 		undecidedByRange: map[uint16]int64{},
 	}
 	p.forgotten.Store(stored)
@@ -110,16 +117,15 @@ func (p *Promises) defaultBallot() coord.Ballot {
 }
 
 // Report returns Call.LowWaterMark and Call.Undecided for a key. held is the replica's version, and lowWater is the
-// stored timestamp that new versions in the key's range must exceed. The result omits a promise far ahead of the clock,
-// unless lowWater is far ahead too, because the other replicas may form a quorum without this replica.
+// stored timestamp that new versions in the key's range must exceed. The result omits a promise that is far ahead only
+// because this replica's clock was set back, since the other replicas may form a quorum without this replica.
 func (p *Promises) Report(key *coord.Position, held *coord.Head, lowWater int64) (lowWaterMark, undecided int64) {
-	promised := p.forgotten.Load()
+	known := promise{ballot: p.defaultBallot()}
 	// Any promise of the range's former replicas (lowWater), or from before the restart, may have been for this key.
 	undecided = max(lowWater, p.boundAtStart)
 	if p.size.Load() > 0 {
 		p.mu.RLock()
-		known := p.find(key)
-		promised = known.ballot.Timestamp
+		known = p.find(key)
 		undecided = max(undecided, known.undecided, p.undecidedByRange[coord.RangeOf(key.Token)])
 		p.mu.RUnlock()
 	}
@@ -127,7 +133,8 @@ func (p *Promises) Report(key *coord.Position, held *coord.Head, lowWater int64)
 		undecided = 0 // Such a change can no longer replace the held version.
 	}
 
-	if promised > lowWater && (!p.farAhead(promised) || p.farAhead(lowWater)) {
+	promised := known.ballot.Timestamp
+	if promised > lowWater && (!p.farAhead(promised) || known.storedAsLowWater || p.farAhead(lowWater)) {
 		return promised, undecided
 	}
 	return lowWater, undecided
@@ -145,6 +152,9 @@ func (p *Promises) find(key *coord.Position) promise {
 	}
 	if known, ok := p.older[*key]; ok {
 		return known
+	}
+	if forgotten := p.forgottenByRange[coord.RangeOf(key.Token)]; forgotten > p.forgotten.Load() {
+		return promise{ballot: coord.Ballot{Timestamp: forgotten, Writer: lastWriter}, storedAsLowWater: true}
 	}
 	return promise{ballot: p.defaultBallot()}
 }
@@ -332,9 +342,11 @@ func (p *Promises) remember(key *coord.Position, made promise, now time.Duration
 // promise. The caller holds mu.
 func (p *Promises) rotate(renewing *coord.Position, now time.Duration) {
 	for key, old := range p.older {
-		// An evicted promise must still be kept, so it now counts for all keys, unless its range's
-		// low-water mark covers it.
-		if !old.storedAsLowWater {
+		// An evicted promise must still be kept, so it now counts for all keys, or for its range if it is far ahead.
+		at := coord.RangeOf(key.Token)
+		if old.storedAsLowWater {
+			p.forgottenByRange[at] = max(p.forgottenByRange[at], old.ballot.Timestamp)
+		} else {
 			p.forgotten.Store(max(p.forgotten.Load(), old.ballot.Timestamp))
 		}
 
@@ -344,7 +356,6 @@ func (p *Promises) rotate(renewing *coord.Position, now time.Duration) {
 			continue
 		}
 		if _, renewed := p.recent[key]; !renewed && key != *renewing {
-			at := coord.RangeOf(key.Token)
 			p.undecidedByRange[at] = max(p.undecidedByRange[at], old.undecided)
 		}
 	}

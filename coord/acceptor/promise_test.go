@@ -85,19 +85,28 @@ func TestPromises(t *testing.T) {
 	}
 }
 
-func TestForgottenPromiseFarAheadLeavesOtherKeys(t *testing.T) {
+func TestForgottenPromiseFarAheadCountsForItsRangeOnly(t *testing.T) {
 	wall := time.Unix(1000, 0)
 	p := NewPromises(0, func() time.Time { return wall }, time.Minute)
 	far := coord.Ballot{Timestamp: wall.Add(time.Hour).UnixNano(), Writer: coord.Writer{ID: "c1", Incarnation: 1}}
-	for i, key := range []string{"a", "b", "c", "d"} {
-		cover, err := p.Prepare(&coord.Position{Key: key}, far, coord.IntentPropose, false, new(coord.Head), 0,
-			time.Duration(i)*time.Minute, 0)
-		if err != nil || cover != (Cover{LowWaterMark: far.Timestamp}) {
-			t.Fatalf("%s: %+v, %v", key, cover, err)
-		}
+	key := &coord.Position{Key: "k"}
+	cover, err := p.Prepare(key, far, coord.IntentPropose, true, new(coord.Head), 0, 0, 0)
+	if err != nil || cover != (Cover{LowWaterMark: far.Timestamp}) {
+		t.Fatalf("cover %+v, error %v", cover, err)
 	}
-	if got := p.Of(&coord.Position{Key: "other"}); got != (coord.Ballot{}) {
-		t.Errorf("another key is promised to %v", got)
+
+	// A warning makes the key's default promise its own, which is then evicted in its turn.
+	for i, name := range []string{"a", "b", "c", "d", "e"} {
+		p.warn(&coord.Position{Key: name}, 0, time.Duration(i+1)*time.Minute)
+	}
+	if got := p.Of(key); got.Compare(far) < 0 {
+		t.Errorf("the key is promised to %v, want at least %v", got, far)
+	}
+	if lowWater, undecided := p.Report(key, new(coord.Head), 0); lowWater != far.Timestamp || undecided != 0 {
+		t.Errorf("low-water mark %d and undecided %d, want %d and 0", lowWater, undecided, far.Timestamp)
+	}
+	if got := p.Of(&coord.Position{Token: 1 << 63, Key: "other"}); got != (coord.Ballot{}) {
+		t.Errorf("a key of another range is promised to %v", got)
 	}
 }
 

@@ -26,6 +26,8 @@ var promiseCases = []struct {
 	{"promises survive reopening", promisesSurvive},
 	{"a repair does not lower a promise from before a reopening", repairKeepsPromise},
 	{"a promise far ahead survives reopening, and leaves other ranges alone", promiseFarAhead},
+	{"a promise far ahead leaves the other keys of its range alone", promiseFarAheadIsForOneKey},
+	{"a lower low-water mark does not replace a promise far ahead", promiseFarAheadOutlastsLowerMark},
 	{"a plain write that expires before its timestamp promises nothing", expiresBeforeTimestamp},
 	{"promises move with the data, as low-water marks", promisesMove},
 	{"a conditional version comes back with its history", historyKept},
@@ -260,24 +262,26 @@ func repairKeepsPromise(c *replicaCase) {
 	c.preempted(c.send(coord.IntentPropose, "k", changed(old, at-1, "c3", "late")))
 }
 
+// promisedFarAhead gets a promise as a proposer does that must exceed a timestamp from a broken clock.
+func (c *replicaCase) promisedFarAhead(key string, timestamp int64) {
+	c.t.Helper()
+	call := c.do(&coord.Call{
+		Kind: coord.CallPrepare, Intent: coord.IntentPropose, Keyspace: "t", Key: key,
+		Version: version(timestamp, "c2", ""),
+	})
+	if call.Err != nil {
+		c.t.Fatalf("prepare %d for %s: %v", timestamp, key, call.Err)
+	}
+}
+
 func promiseFarAhead(c *replicaCase) {
 	c.open()
 	far := now() + int64(c.suite.MaxClockOffset+time.Hour)
 	if call := c.prepare("k", far, "c2", 0); !errors.Is(call.Err, coord.ErrReplicaRejected) {
 		c.t.Fatalf("a ballot from a broken clock: %v", call.Err)
 	}
-	for _, key := range []string{"k", "changed"} {
-		call := c.do(&coord.Call{
-			Kind:     coord.CallPrepare,
-			Intent:   coord.IntentPropose,
-			Keyspace: "t",
-			Key:      key,
-			Version:  version(far, "c2", ""),
-		})
-		if call.Err != nil {
-			c.t.Fatal(call.Err)
-		}
-	}
+	c.promisedFarAhead("k", far)
+	c.promisedFarAhead("changed", far)
 	call := c.send(coord.IntentPropose, "changed", changed(coord.Version{}, far, "c2", "promised"))
 	if call.Err != nil {
 		c.t.Fatal(call.Err)
@@ -285,6 +289,34 @@ func promiseFarAhead(c *replicaCase) {
 	c.r = c.suite.Reopen(c.t, c.r)
 	c.preempted(c.send(coord.IntentPropose, "k", changed(coord.Version{}, far, "c1", "lower")))
 	c.promised("other", now(), "c1")
+}
+
+func promiseFarAheadIsForOneKey(c *replicaCase) {
+	c.open()
+	neighbor := "neighbor"
+	for i := 0; rangeOfKey(neighbor) != rangeOfKey("k"); i++ {
+		neighbor = fmt.Sprint("neighbor", i)
+	}
+	far := now() + int64(c.suite.MaxClockOffset+time.Hour)
+	c.promisedFarAhead("k", far)
+	c.wantLowWater("t", "k", far)
+
+	call := c.do(&coord.Call{Kind: coord.CallHead, Keyspace: "t", Key: neighbor})
+	if call.Err != nil || call.LowWaterMark != 0 || call.Undecided != 0 {
+		c.t.Errorf("low-water mark %d, undecided %d, error %v, want none", call.LowWaterMark, call.Undecided, call.Err)
+	}
+	c.promised(neighbor, now(), "c1")
+}
+
+func promiseFarAheadOutlastsLowerMark(c *replicaCase) {
+	c.open()
+	far := now() + int64(c.suite.MaxClockOffset+time.Hour)
+	c.promisedFarAhead("k", far)
+	lower := []coord.LowWaterMark{{Range: rangeOfKey("k"), Timestamp: now()}}
+	c.lowWaterMarks(lower, coord.LowWaterMark{Range: rangeOfKey("k"), Timestamp: far})
+
+	c.r = c.suite.Reopen(c.t, c.r)
+	c.preempted(c.send(coord.IntentPropose, "k", changed(coord.Version{}, far, "c1", "lower")))
 }
 
 func expiresBeforeTimestamp(c *replicaCase) {

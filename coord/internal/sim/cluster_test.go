@@ -194,8 +194,8 @@ func (s *sim) formGroups(nodes []coord.StorageNode) {
 func (s *sim) addNode(id, uuid string) *simReplica {
 	n := &simReplica{
 		s: s, id: id, uuid: uuid, index: len(s.nodes), data: make([]simHeld, s.swarm.keys),
-		lowWater: map[uint16]int64{},
-		dropped:  make([]int64, s.swarm.keys), clock: s.newClock(),
+		lowWater: map[uint16]int64{}, promisedFar: map[uint16]int64{},
+		dropped: make([]int64, s.swarm.keys), clock: s.newClock(),
 	}
 	n.rate = n.clock.drift
 	s.nodes = append(s.nodes, n)

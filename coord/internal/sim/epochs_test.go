@@ -284,7 +284,7 @@ func (s *sim) fence(k *simKey, epoch uint64) bool {
 	}
 	lowWater := int64(0)
 	for _, n := range p.current {
-		lowWater = max(lowWater, n.lowWaterMark(k), n.promised)
+		lowWater = max(lowWater, n.lowWaterMark(k), n.promised, n.promisedFar[coord.RangeOf(k.token)])
 	}
 	for _, n := range quorum {
 		n.adoptEpoch(epoch)

@@ -31,6 +31,7 @@ type simReplica struct {
 	clock       simClock
 	data        []simHeld        // by simKey.index; durable
 	lowWater    map[uint16]int64 // its low-water marks, by range; durable
+	promisedFar map[uint16]int64 // what the marks must reach at the next start, for promises far ahead; durable
 	promises    *acceptor.Promises
 	promised    int64   // all ballots that were promised before the current epoch are below it; durable
 	dropped     []int64 // highest timestamps that it dropped for any reason
@@ -77,6 +78,9 @@ func (n *simReplica) start() {
 	}
 	n.promises = acceptor.NewPromises(stored, func() time.Time { return time.Unix(0, n.clock.read(n.s.now)) },
 		coord.DefaultMaxClockOffset)
+	for at, mark := range n.promisedFar {
+		n.lowWater[at] = max(n.lowWater[at], mark)
+	}
 	n.loadPromises()
 	for _, c := range n.s.coordinators {
 		if n.s.healed || n.s.chance(0.8) { // the coordinator has noticed that the connection broke
@@ -231,7 +235,8 @@ func (n *simReplica) prepare(call *simCall) {
 func (n *simReplica) cover(k *simKey, cover acceptor.Cover) {
 	n.s.agreed = max(n.s.agreed, cover.Stored)
 	if cover.LowWaterMark != 0 {
-		n.raise(k, cover.LowWaterMark)
+		at := coord.RangeOf(k.token)
+		n.promisedFar[at] = max(n.promisedFar[at], cover.LowWaterMark)
 	}
 }
 
@@ -239,6 +244,9 @@ func (n *simReplica) cover(k *simKey, cover acceptor.Cover) {
 func (n *simReplica) promisedAhead() bool {
 	highest := n.promises.Stored()
 	for _, mark := range n.lowWater {
+		highest = max(highest, mark)
+	}
+	for _, mark := range n.promisedFar {
 		highest = max(highest, mark)
 	}
 	return highest > n.clock.read(n.s.now)

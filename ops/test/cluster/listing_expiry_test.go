@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/tier"
+	"github.com/pairdb/coordinator/ring"
 )
 
 // putExpiring writes a value to all replicas, which expires after 20 s.
@@ -76,6 +77,16 @@ func (n callsForK) Do(call *coord.Call) {
 	n.Replica.Do(call)
 }
 
+// updateAnotherKey makes the nodes promise a ballot for a key without the prefix "k".
+func updateAnotherKey(c *cluster.Cluster) {
+	_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
+		Tenant: cluster.Tenant, Key: "other", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
+		},
+	})
+	c.Must(err)
+}
+
 // expireAndRestart leaves 30 expired keys, and restarts some nodes. Those cannot tell any more for which keys they
 // have made promises.
 func expireAndRestart(c *cluster.Cluster, restarts int) {
@@ -83,12 +94,7 @@ func expireAndRestart(c *cluster.Cluster, restarts int) {
 		putExpiring(c, fmt.Sprint("k", i))
 	}
 	awaitStripped(c, "k29", c.Nodes()...)
-	_, err := c.Engine().Transactions.Update(c.Context(), coord.UpdateRequest{
-		Tenant: cluster.Tenant, Key: "other", Update: func(coord.State, time.Time) (coord.Mutation, any) {
-			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
-		},
-	})
-	c.Must(err)
+	updateAnotherKey(c)
 	time.Sleep(time.Second)
 	for _, n := range c.Nodes()[:restarts] {
 		n.Restart()
@@ -117,6 +123,39 @@ func TestKV_ListingReadsExpiredKeysOnlyOnceAfterRestarts(t *testing.T) {
 			}}.run)
 		}
 	}
+}
+
+// After the clocks were set back, the nodes' promises are far ahead. If the read of one expired key warned of changes
+// in its whole range, the keys of a partition would unsettle each other, and no listing of them would ever end.
+func TestKV_ListingReadsExpiredKeysOnlyOnceAfterClocksWereSetBack(t *testing.T) {
+	scenario{cluster.Config{Options: withoutHealing, PartitionBy: ring.ByTenant}, func(c *cluster.Cluster) {
+		expireAndRestart(c, 0)
+		c.SetSkew(time.Hour)
+		updateAnotherKey(c)
+		c.SetSkew(0)
+		updateAnotherKey(c)
+
+		// After a restart, a node warns of all versions below the promises that it has stored.
+		for _, n := range c.Nodes() {
+			n.Restart()
+		}
+		time.Sleep(10 * time.Second)
+		var calls atomic.Int64
+		for _, n := range c.Nodes() {
+			n.Intercept(callsForK{cluster.WithoutGaps(n.Store()), &calls})
+		}
+		expectEmptyListing(c, nil)
+		time.Sleep(time.Second)
+		expect(c, "the first listing reads keys", calls.Swap(0) > 0, true)
+
+		// The pauses let the nodes evict the promises from memory.
+		for range 3 {
+			updateAnotherKey(c)
+			expectEmptyListing(c, nil)
+			time.Sleep(15 * time.Second)
+		}
+		expect(c, "calls of later listings", calls.Load(), 0)
+	}}.run(t)
 }
 
 // The read of an expired key writes a new version, which the report of the dead name can overtake on one replica.
