@@ -73,6 +73,21 @@ func TestRepeatedPatchReturnsTheSameSums(t *testing.T) {
 	})
 }
 
+func TestIdempotencyKeyOfAPatchCannotServeAnotherKey(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		e.put(t, "a", "{}")
+		e.put(t, "b", "{}")
+		req := client.PatchRequest{Key: "a", Add: map[string]any{"n": 1}, IdempotencyKey: "once"}
+		must.Value(c.Patch(t.Context(), req))(t)
+
+		req.Key = "b"
+		if sums, err := c.Patch(t.Context(), req); !errors.Is(err, client.ErrIdempotencyKeyConflict) {
+			t.Errorf("got %v, %v, want %v", sums, err, client.ErrIdempotencyKeyConflict)
+		}
+	})
+}
+
 func TestWatchGetsTheWholeDocumentOfAPatch(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {

@@ -207,6 +207,9 @@ func (p conditionalTests) fillCart(t *testing.T) {
 	}
 	copies := map[int]int{}
 	for _, item := range items {
+		if item < 0 || item >= clients {
+			t.Errorf("the cart has the item %d, which no client has added", item)
+		}
 		copies[item]++
 	}
 
