@@ -173,7 +173,9 @@ func (p *Promises) Prepare(
 	defer p.mu.Unlock()
 
 	known := p.find(key)
-	above := max(known.ballot.Timestamp, lowWater, held.Timestamp) // A rejected proposer must exceed this timestamp.
+	warning := p.undecidedByRange[coord.RangeOf(key.Token)]
+	// A rejected proposer must exceed this timestamp.
+	above := max(known.ballot.Timestamp, lowWater, held.Timestamp, warning)
 	order := b.Compare(known.ballot)
 	if known.busyUntil > now && order != 0 {
 		// Another round is between its two phases. If b preempted that round, its proposal could end in doubt.
@@ -186,6 +188,12 @@ func (p *Promises) Prepare(
 	belowLowWater := b.Timestamp <= lowWater
 	belowHeld := b.Compare(held.Ballot()) <= 0
 	if belowPromise || belowLowWater || belowHeld {
+		return Cover{}, &coord.PreemptedError{Above: above}
+	}
+
+	// A version below the range's warning stays undecided, so each read after its expiry would need another round.
+	// Ballots that are far ahead rise in tiny steps, and would not pass the warning by themselves.
+	if b.Timestamp < warning {
 		return Cover{}, &coord.PreemptedError{Above: above}
 	}
 

@@ -110,6 +110,34 @@ func TestForgottenPromiseFarAheadCountsForItsRangeOnly(t *testing.T) {
 	}
 }
 
+func TestBallotMustExceedTheWarningOfItsRange(t *testing.T) {
+	p := NewPromises(0, func() time.Time { return time.Unix(1000, 0) }, time.Minute)
+	prepare := func(key string, timestamp int64, repeats bool, now time.Duration) error {
+		b := coord.Ballot{Timestamp: timestamp, Writer: coord.Writer{ID: "a"}}
+		_, err := p.Prepare(&coord.Position{Key: key}, b, coord.IntentWrite, repeats, new(coord.Head), 0, now, 0)
+		return err
+	}
+
+	// The promise of the abandoned change is evicted, while reads keep renewing that of the polled key.
+	const abandoned = 100
+	err := errors.Join(
+		prepare("abandoned", abandoned, false, 0),
+		prepare("polled", 1, true, 2*promiseMemory),
+		prepare("polled", 2, true, 4*promiseMemory),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	err = prepare("polled", 3, true, 4*promiseMemory)
+	if preempted, ok := errors.AsType[*coord.PreemptedError](err); !ok || preempted.Above != abandoned {
+		t.Errorf("a ballot below the warning: %+v, want it preempted above %d", err, abandoned)
+	}
+	if err := prepare("polled", abandoned+1, true, 4*promiseMemory); err != nil {
+		t.Errorf("a ballot above the warning: %v", err)
+	}
+}
+
 func TestLowWaterMarkRejectsProposals(t *testing.T) {
 	wall := time.Unix(1000, 0)
 	proposal := coord.Head{Timestamp: wall.UnixNano(), Writer: coord.Writer{ID: "a", Incarnation: 1}}
