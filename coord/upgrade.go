@@ -16,7 +16,7 @@ type ClusterVersion uint32
 // This build supports the cluster versions from OldestClusterVersion to NewestClusterVersion.
 const (
 	OldestClusterVersion ClusterVersion = ClusterVersion6
-	NewestClusterVersion ClusterVersion = ClusterVersion7
+	NewestClusterVersion ClusterVersion = ClusterVersion8
 )
 
 // ClusterVersion3 is the cluster version of release 0.3.0.
@@ -38,6 +38,9 @@ const ClusterVersion6 ClusterVersion = 6
 // ClusterVersion7 is the cluster version of release 0.7.0. With it, an index can be unique, or have a field such as
 // items[].sku, and a scan of entries can have MaxAlternatives.
 const ClusterVersion7 ClusterVersion = 7
+
+// ClusterVersion8 is the cluster version of release 0.8.0. With it, a tenant can be closed.
+const ClusterVersion8 ClusterVersion = 8
 
 const epochsPerVersion = 1_000_000_000
 
