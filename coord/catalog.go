@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -30,6 +31,7 @@ type TenantRecord struct {
 	PartitionBy ring.PartitionRule `json:"partition_by,omitempty"`
 	Frozen      bool               `json:"frozen,omitempty"`
 	Audit       bool               `json:"audit,omitempty"`
+	State       TenantState        `json:"state,omitzero"`
 }
 
 // Record returns the tenant's record.
@@ -37,7 +39,7 @@ func (t *Tenant) Record() TenantRecord {
 	return TenantRecord{
 		ID: t.ID, Generation: generationOfKeyspace(t.Keyspace), ReplicationFactor: t.ReplicationFactor, Since: t.Since,
 		CreatedAt: t.CreatedAt.Unix(), UpdatedAt: t.UpdatedAt.Unix(), Limits: t.Limits, PartitionBy: t.PartitionBy,
-		Frozen: t.Frozen, Audit: t.Audit,
+		Frozen: t.Frozen, Audit: t.Audit, State: t.TenantState,
 	}
 }
 
@@ -46,7 +48,7 @@ func (r TenantRecord) Tenant() Tenant {
 	return Tenant{
 		ID: r.ID, Keyspace: TenantKeyspace(r.ID, r.Generation), PartitionBy: r.PartitionBy,
 		ReplicationFactor: r.ReplicationFactor, Since: r.Since, Limits: r.Limits, Frozen: r.Frozen, Audit: r.Audit,
-		CreatedAt: time.Unix(r.CreatedAt, 0).UTC(), UpdatedAt: time.Unix(r.UpdatedAt, 0).UTC(),
+		CreatedAt: time.Unix(r.CreatedAt, 0).UTC(), UpdatedAt: time.Unix(r.UpdatedAt, 0).UTC(), TenantState: r.State,
 	}
 }
 
@@ -110,6 +112,10 @@ func (r TenantRecord) Checksum() uint64 {
 	}
 	if r.Frozen || r.Audit {
 		text = fmt.Appendln(text, r.Frozen, r.Audit)
+	}
+	if r.State != (TenantState{}) {
+		state, _ := json.Marshal(r.State) // It cannot fail, and leaves out the defaults of later fields too.
+		text = append(text, state...)
 	}
 	return hashOf(text)
 }

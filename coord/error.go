@@ -14,6 +14,7 @@ var (
 	ErrTenantNotFound           = errors.New("tenant not found")
 	ErrTenantExists             = errors.New("tenant already exists")
 	ErrTenantFrozen             = errors.New("the tenant is frozen")
+	ErrTenantClosed             = errors.New("the tenant is closed")
 	ErrNodeNotFound             = errors.New("node not found")
 	ErrNodeInUse                = errors.New("node in use")
 	ErrMigrationNotFound        = errors.New("migration not found")

@@ -44,9 +44,10 @@ type LimitsChange struct {
 	OperationsPerSecond, BytesPerSecond, Concurrency, StoredBytes *int64
 }
 
-// SettingsChange contains new values of Tenant.Frozen and Tenant.Audit. A nil field does not change.
+// SettingsChange contains new values of a tenant's settings and state. A nil field does not change.
 type SettingsChange struct {
 	Frozen, Audit *bool
+	StateChange
 }
 
 // HeadBytes estimates what a storage node keeps for a key besides the name and the value.
@@ -92,6 +93,7 @@ type TenantSpec struct {
 	ReplicationFactor int
 	PartitionBy       ring.PartitionRule
 	Audit             bool
+	Closed            bool
 	// Tentative makes the store create a tentative record (see TenantRecord.Tentative). Only the engine sets it.
 	Tentative bool
 }
@@ -101,7 +103,7 @@ type Tenant struct {
 	ID                string
 	ReplicationFactor int
 	CreatedAt         time.Time // CreatedAt has whole seconds.
-	UpdatedAt         time.Time // UpdatedAt has whole seconds, and rises with every change of Limits, Frozen or Audit.
+	UpdatedAt         time.Time // UpdatedAt has whole seconds, and rises with every change of limits, settings or state.
 	Limits            TenantLimits
 	// Keyspace is the name under which storage nodes keep the tenant's keys. Keyspace equals ID unless a tenant
 	// with the same id was deleted before. A new keyspace hides the old keys that are still being removed.
@@ -112,6 +114,7 @@ type Tenant struct {
 	Frozen bool
 	// Audit adds the tenant's writes and refusals to the audit log.
 	Audit bool
+	TenantState
 	// Since is the epoch at which the tenant got the current replication factor.
 	Since uint64
 	// AsOf is the epoch of the topology when the tenant was read.

@@ -23,6 +23,9 @@ var dropUnused string
 //go:embed migrations/2_tenant_changes.sql
 var tenantChanges string
 
+//go:embed migrations/3_tenant_state.sql
+var tenantState string
+
 // schema returns the table definitions of this build, for the connection's current Postgres schema.
 func (s settings) schema() sqlstore.Schema {
 	const current = "SELECT oid::bigint FROM pg_catalog.pg_namespace WHERE nspname = current_schema()"
@@ -30,6 +33,7 @@ func (s settings) schema() sqlstore.Schema {
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
 			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused + tenantChanges},
+			{ClusterVersion: coord.ClusterVersion8, Script: tenantState},
 		}, s.later...),
 		// Functions such as to_regclass use a cache, which may miss tables created while this process
 		// waited for the lock.

@@ -20,6 +20,9 @@ var dropUnused string
 //go:embed migrations/2_tenant_changes.sql
 var tenantChanges string
 
+//go:embed migrations/3_tenant_state.sql
+var tenantState string
+
 // applicationID marks a file as PairDB metadata. The first migration stores the id, whose bytes spell "PRDB".
 const applicationID = 0x50524442
 
@@ -29,6 +32,7 @@ func newSchema(later ...sqlstore.Migration) sqlstore.Schema {
 		Migrations: append([]sqlstore.Migration{
 			{ClusterVersion: 1, Script: tables},
 			{ClusterVersion: coord.ClusterVersion4, Script: dropUnused + tenantChanges},
+			{ClusterVersion: coord.ClusterVersion8, Script: tenantState},
 		}, later...),
 		Exists: "SELECT 1 FROM sqlite_schema WHERE name = $1",
 		Run:    func(tx sqlstore.Tx, script string) error { return tx.Exec(script) },

@@ -122,6 +122,9 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 	first := coord.TenantRecord{
 		ID: "a", ReplicationFactor: 3, Since: 1, CreatedAt: 5, UpdatedAt: 6, Limits: coord.TenantLimits{Concurrency: 7},
 		PartitionBy: ring.ByTag, Frozen: true, Audit: true,
+		State: coord.TenantState{
+			Closed: true, Restored: "b1", Undone: coord.UndonePeriods{1: {From: 1, To: 2, Until: 3}},
+		},
 	}
 	want := []coord.TenantRecord{
 		first, {ID: "b", Generation: 1, Deleted: true}, {ID: "c", Generation: 1, ReplicationFactor: 1},

@@ -88,7 +88,8 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology, Ownership: o.checker(),
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
 		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
-		TenantTTL: o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,
+		IdempotencyTTL: o.IdempotencyTTL,
+		TenantTTL:      o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,
 		Tokens: o.Tokens, GapRun: o.GapRun, Wall: o.Wall, Events: o.Events,
 	})
 	if err != nil {

@@ -42,6 +42,19 @@ type none struct{}
 
 func (none) Check(*coord.Tenant) error { return nil }
 
+// Open is the Guard of a client's request, which must not reach a tenant while a restore or an undo rewrites it.
+// Those commands, maintenance, and the steps of a transaction that has begun have other guards.
+type Open struct{}
+
+// Check fails with coord.ErrTenantClosed for a closed tenant.
+func (Open) Check(t *coord.Tenant) error {
+	if !t.Closed {
+		return nil
+	}
+	return fmt.Errorf("%w: %q serves again after its restore or undo, or after: "+
+		"coordinator tenant set %s -closed=false", coord.ErrTenantClosed, t.ID, t.ID)
+}
+
 // Keyspace is the Guard for the later steps of a request. It keeps them in the tenant that the first step has reached.
 type Keyspace string
 

@@ -100,11 +100,11 @@ func (g *tenantCommands) get(ctx context.Context, cmd *cli.Command) error {
 }
 
 func tenantRows(tenants []*pb.GetTenantResponse) [][]string {
-	rows := [][]string{{"TENANT", "REPLICAS", "PARTITION", "FROZEN", "AUDIT", "CREATED", "UPDATED"}}
+	rows := [][]string{{"TENANT", "REPLICAS", "PARTITION", "FROZEN", "CLOSED", "AUDIT", "CREATED", "UPDATED"}}
 	for _, t := range tenants {
 		rows = append(rows, []string{t.GetTenantId(), strconv.Itoa(int(t.GetReplicationFactor())),
-			t.GetPartitionBy(), strconv.FormatBool(t.GetFrozen()), strconv.FormatBool(t.GetAudit()),
-			human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
+			t.GetPartitionBy(), strconv.FormatBool(t.GetFrozen()), strconv.FormatBool(t.GetClosed()),
+			strconv.FormatBool(t.GetAudit()), human.Time(t.GetCreatedAt()), human.Time(t.GetUpdatedAt())})
 	}
 	return rows
 }

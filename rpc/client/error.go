@@ -55,6 +55,9 @@ var (
 	ErrUpgradeUnfinished = errors.New("upgrade not finished")
 	// ErrTenantFrozen means that an operator has frozen the tenant, which can then only be read.
 	ErrTenantFrozen = errors.New("tenant frozen")
+	// ErrTenantClosed means that a restore or an undo is rewriting the tenant, or that an operator has closed it.
+	// The client retries until its deadline.
+	ErrTenantClosed = errors.New("tenant closed")
 	// ErrIndexNotFound means that no index fits a query. The error's text has the command that creates one.
 	ErrIndexNotFound = errors.New("index not found")
 	// ErrIndexBuilding means that the index of a query is not usable yet, or a unique index that a write needs.
@@ -74,6 +77,7 @@ var kinds = map[string]error{
 	"KEY_NOT_FOUND":            ErrKeyNotFound,
 	"TENANT_NOT_FOUND":         ErrTenantNotFound,
 	"TENANT_FROZEN":            ErrTenantFrozen,
+	"TENANT_CLOSED":            ErrTenantClosed,
 	"INDEX_NOT_FOUND":          ErrIndexNotFound,
 	"INDEX_BUILDING":           ErrIndexBuilding,
 	"NOT_UNIQUE":               ErrNotUnique,

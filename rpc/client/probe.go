@@ -46,7 +46,7 @@ func (p probe) send(ctx context.Context, cn *conn) probeResult {
 		err = p.read(ctx, cn)
 	}
 	switch {
-	case err == nil:
+	case err == nil, errors.Is(err, ErrTenantClosed):
 		return served
 	case err.isolated(), err.Code == codes.DeadlineExceeded, err.Code == codes.Canceled:
 		return stalled

@@ -247,7 +247,7 @@ func (c *Call) rejection() rejections.Reason {
 		return cmp.Or(rejections.Reason(c.Reason), rejections.InvalidRequest)
 	case NotFound, FailedPrecondition, Unavailable:
 		switch c.Reason {
-		case "TENANT_NOT_FOUND", "TENANT_FROZEN", "SHUTTING_DOWN", "STARTING":
+		case "TENANT_NOT_FOUND", "TENANT_FROZEN", "TENANT_CLOSED", "SHUTTING_DOWN", "STARTING":
 			return rejections.Reason(c.Reason)
 		}
 	}

@@ -84,6 +84,7 @@ var errorClasses = [...]errorClass{
 	{coord.ErrTenantNotFound, NotFound, "TENANT_NOT_FOUND", "tenant"},
 	{coord.ErrTenantExists, AlreadyExists, "TENANT_EXISTS", "tenant"},
 	{coord.ErrTenantFrozen, FailedPrecondition, "TENANT_FROZEN", "tenant"},
+	{coord.ErrTenantClosed, Unavailable, "TENANT_CLOSED", "tenant"},
 	{coord.ErrNodeNotFound, NotFound, "NODE_NOT_FOUND", "node"},
 	{coord.ErrWrongCluster, FailedPrecondition, "NODE_IN_USE", "node"},
 	{coord.ErrUnverified, Unavailable, "QUORUM_NOT_REACHED", ""},
@@ -256,7 +257,7 @@ func (class errorClass) outcome(err error) coord.Outcome {
 	}
 	switch class.kind {
 	case errUnauthenticated, errForbidden, coord.ErrInvalidRequest, ErrMalformed, coord.ErrShuttingDown,
-		errStarting, coord.ErrOverloaded, limit.ErrRate, limit.ErrQuota,
+		errStarting, coord.ErrTenantClosed, coord.ErrOverloaded, limit.ErrRate, limit.ErrQuota,
 		errConditionNotMet, errOutOfBounds, errNotANumber, patch.ErrWrongType,
 		lease.ErrHeld, lease.ErrEnded, coord.ErrContention:
 		return coord.NotApplied

@@ -27,15 +27,26 @@ func (g roleGuard) Check(*coord.Tenant) error {
 	return nil
 }
 
-// grantGuard is the guard of a request that a grant permits.
-type grantGuard struct{ caller *Caller }
+// tokenGuard is the guard of a request that a grant permits, and that reaches no keys.
+type tokenGuard struct{ caller *Caller }
 
 // Check implements guard.Guard.
-func (g grantGuard) Check(t *coord.Tenant) error {
+func (g tokenGuard) Check(t *coord.Tenant) error {
 	if err := g.caller.checkRevoked(t.ID); err != nil {
 		return err
 	}
 	return roleGuard(g).Check(t)
+}
+
+// grantGuard is the guard of a request for keys or leases. Only an administrator's reach a closed tenant.
+type grantGuard struct{ caller *Caller }
+
+// Check implements guard.Guard.
+func (g grantGuard) Check(t *coord.Tenant) error {
+	if err := tokenGuard(g).Check(t); err != nil || !t.Closed || g.caller.admin() {
+		return err
+	}
+	return guard.Open{}.Check(t)
 }
 
 // guard returns a new guard for a request, or nil if it needs none. The guard does not refer to the Call, which may be
@@ -43,21 +54,26 @@ func (g grantGuard) Check(t *coord.Tenant) error {
 func (c *Call) guard() guard.Guard {
 	if access := c.Method.access; access == accessTenant || access == accessWholeTenant {
 		// A scan, a flush or a wait must not continue in a later tenant with the same id, even if no token forbids it.
-		return &guard.Pin{Caller: c.tokenGuard()}
+		return &guard.Pin{Caller: c.callerGuard()}
 	}
-	return c.tokenGuard()
+	return c.callerGuard()
 }
 
-// tokenGuard returns the guard of the request's token, or nil if requests need no token.
-func (c *Call) tokenGuard() guard.Guard {
+// callerGuard returns the guard for the sender of a request, or nil.
+func (c *Call) callerGuard() guard.Guard {
 	m := c.Method
 	switch {
+	case c.Caller == nil && !m.permittedByRole():
+		// Without tokens, the application looks like an administrator. So only the method tells the two apart.
+		return guard.Open{}
 	case c.Caller == nil:
 		return nil
 	case m.access == 0: // The request is from Gate.ServeOperator, which has checked the role.
 		return roleGuard{c.Caller}
 	case m.access == accessAdmin, m.access == accessJoin, slices.ContainsFunc(m.roles, c.Caller.Has):
 		return roleGuard{c.Caller}
+	case m.access == accessTenantOrAdmin:
+		return tokenGuard{c.Caller}
 	}
 	return grantGuard{c.Caller}
 }
@@ -65,8 +81,11 @@ func (c *Call) tokenGuard() guard.Guard {
 // operationContext is the context of a caller's asynchronous operations. It never ends, and carries only their guard.
 type operationContext struct {
 	context.Context
-	guard grantGuard
+	guard guard.Guard
 }
+
+// anonymousOperations is the operationContext where requests need no token.
+var anonymousOperations = operationContext{context.Background(), guard.Open{}}
 
 // Value implements context.Context.
 func (c *operationContext) Value(key any) any {

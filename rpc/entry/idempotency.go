@@ -119,7 +119,7 @@ func doubtCopies(err error) error {
 	case DeadlineExceeded, Canceled, Internal:
 		clusterFailed = true
 	case Unavailable:
-		clusterFailed = class.reason != "SHUTTING_DOWN" // A shutdown is a refusal.
+		clusterFailed = class.reason != "SHUTTING_DOWN" && class.reason != "TENANT_CLOSED" // These are refusals.
 	case Aborted:
 		// Contention is a refusal, unless it has kept the request from its record.
 		clusterFailed = errors.Is(err, coord.ErrIdempotencyUnavailable)

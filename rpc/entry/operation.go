@@ -256,7 +256,7 @@ func (o *Operation) context() context.Context {
 	case o.Caller != nil:
 		return &o.Caller.operations
 	}
-	return context.Background()
+	return &anonymousOperations
 }
 
 // Reject ends an operation that was not started. A protocol that calls Reject must set o.Method first.

@@ -27,6 +27,7 @@ type TenantFields struct {
 	UpdatedAt         int64  `json:"updated_at" doc:"in seconds since 1970"`
 	PartitionBy       string `json:"partition_by" enum:"key,tag,tenant"`
 	Frozen            bool   `json:"frozen" doc:"writes fail with TENANT_FROZEN"`
+	Closed            bool   `json:"closed" doc:"requests for keys and leases fail with TENANT_CLOSED"`
 	Audit             bool   `json:"audit" doc:"writes and refusals are in the audit log"`
 	Generation        string `json:"generation,omitempty" doc:"for if_generation; absent in a creation's response"`
 }
@@ -36,7 +37,7 @@ func tenantFields(t *pb.GetTenantResponse) TenantFields {
 	return TenantFields{
 		TenantID: t.TenantId, ReplicationFactor: int(t.ReplicationFactor), PartitionBy: t.PartitionBy,
 		CreatedAt: t.CreatedAt, UpdatedAt: t.UpdatedAt, Generation: strconv.FormatUint(stored.Record().Generation, 10),
-		Frozen: t.Frozen, Audit: t.Audit,
+		Frozen: t.Frozen, Closed: t.Closed, Audit: t.Audit,
 	}
 }
 

@@ -24,6 +24,7 @@ func tenantMessage(r coord.TenantRecord) *storagepb.TenantRecord {
 		Id: r.ID, Generation: r.Generation, Deleted: r.Deleted, ReplicationFactor: int32(r.ReplicationFactor),
 		Since: r.Since, CreatedAt: r.CreatedAt, UpdatedAt: r.UpdatedAt, PartitionBy: uint32(r.PartitionBy),
 		Frozen: r.Frozen, Audit: r.Audit,
+		Closed: r.State.Closed, Restored: r.State.Restored, Undone: undoneMessages(r.State.Undone),
 		OperationsPerSecond: r.Limits.OperationsPerSecond, BytesPerSecond: r.Limits.BytesPerSecond,
 		Concurrency: r.Limits.Concurrency, StoredBytes: r.Limits.StoredBytes,
 	}
@@ -34,10 +35,28 @@ func readTenant(m *storagepb.TenantRecord) coord.TenantRecord {
 		ID: strings.Clone(m.Id), Generation: m.Generation, Deleted: m.Deleted,
 		ReplicationFactor: int(m.ReplicationFactor), PartitionBy: ring.PartitionRule(m.PartitionBy),
 		Frozen: m.Frozen, Audit: m.Audit,
+		State: coord.TenantState{Closed: m.Closed, Restored: strings.Clone(m.Restored), Undone: readUndone(m.Undone)},
 		Since: m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
 		Limits: coord.TenantLimits{
 			OperationsPerSecond: m.OperationsPerSecond, BytesPerSecond: m.BytesPerSecond,
 			Concurrency: m.Concurrency, StoredBytes: m.StoredBytes,
 		},
 	}
+}
+
+func undoneMessages(periods coord.UndonePeriods) (all []*storagepb.UndonePeriod) {
+	if periods == (coord.UndonePeriods{}) {
+		return nil
+	}
+	for _, p := range periods {
+		all = append(all, &storagepb.UndonePeriod{From: p.From, To: p.To, Until: p.Until})
+	}
+	return all
+}
+
+func readUndone(all []*storagepb.UndonePeriod) (periods coord.UndonePeriods) {
+	for i, m := range all[:min(len(all), len(periods))] {
+		periods[i] = coord.UndonePeriod{From: m.GetFrom(), To: m.GetTo(), Until: m.GetUntil()}
+	}
+	return periods
 }

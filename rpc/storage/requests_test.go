@@ -41,6 +41,10 @@ func fill(v reflect.Value, last *int) {
 	case v.Kind() == reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fill(v.Index(0), last)
+	case v.Kind() == reflect.Array:
+		for i := range v.Len() {
+			fill(v.Index(i), last)
+		}
 	default:
 		for i := range v.NumField() {
 			fill(v.Field(i), last)

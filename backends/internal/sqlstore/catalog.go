@@ -18,16 +18,21 @@ func tenantRecords(limit int) string {
 		replication_factor, since, created_at, updated_at,
 			operations_per_second, bytes_per_second, concurrency, stored_bytes, `+partitionBy+", "+settings+`
 		FROM tenants WHERE id >= $1 ORDER BY id LIMIT %[1]d
-	) AS existing UNION ALL SELECT id, generation - 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, false, false FROM (
+	) AS existing UNION ALL SELECT id, generation - 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, false, false, '' FROM (
 		SELECT id, generation FROM tenant_generations WHERE id >= $1 ORDER BY id LIMIT %[1]d
 	) AS counted WHERE (SELECT 1 FROM tenants WHERE id = counted.id) IS NULL ORDER BY 1 LIMIT %[1]d`, limit)
 }
 
 func scanTenantRecord(row Row) (r coord.TenantRecord, err error) {
+	var state string
 	err = row.Scan(&r.ID, &r.Generation, &r.ReplicationFactor, &r.Since, &r.CreatedAt, &r.UpdatedAt,
 		&r.Limits.OperationsPerSecond, &r.Limits.BytesPerSecond, &r.Limits.Concurrency, &r.Limits.StoredBytes,
-		&r.PartitionBy, &r.Frozen, &r.Audit)
+		&r.PartitionBy, &r.Frozen, &r.Audit, &state)
+	if err != nil {
+		return r, err
+	}
 	r.Deleted = r.ReplicationFactor == 0
+	r.State, err = decodeState(r.ID, state)
 	return r, err
 }
 
@@ -84,7 +89,7 @@ func (s *Store) Restore(ctx context.Context, r coord.Restoration) error {
 const maxRestoredDeletions = 100
 
 func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord.TenantRecord) error {
-	var replaced, tenants, rules, flags, generations, keyspaces [][]any
+	var replaced, tenants, rules, flags, states, generations, keyspaces [][]any
 	for _, r := range records {
 		old := stored[r.ID]
 		if !r.After(old) && !r.Conflicts(old) {
@@ -103,6 +108,9 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		}
 		if r.Frozen || r.Audit {
 			flags = append(flags, []any{r.ID, r.Frozen, r.Audit})
+		}
+		if r.State != (coord.TenantState{}) {
+			states = append(states, []any{r.ID, encodeState(r.State)})
 		}
 
 		// Without the count, a new tenant with this id would get the keyspace of a deleted one, and see its keys.
@@ -127,6 +135,7 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 			concurrency, stored_bytes, keyspace, since) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)`, tenants},
 		{setPartitionBy, rules},
 		{"UPDATE tenants SET frozen = $2, audit = $3 WHERE id = $1", flags},
+		{setState, states},
 		{
 			"INSERT INTO tenant_generations (id, generation) VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET " +
 				"generation = $2",
@@ -135,7 +144,7 @@ func restoreTenants(tx Tx, records []coord.TenantRecord, stored map[string]coord
 		{"INSERT INTO deleted_keyspaces (keyspace) VALUES ($1) ON CONFLICT DO NOTHING", keyspaces},
 	} {
 		if len(step.lists) == 0 {
-			continue // Before migration 2, a statement with its columns cannot even be prepared.
+			continue // Before a migration, a statement with its columns cannot even be prepared.
 		}
 		if err := tx(step.statement, step.lists, nil); err != nil {
 			return fmt.Errorf("restore tenants: %w", err)

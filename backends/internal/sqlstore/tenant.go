@@ -2,6 +2,7 @@ package sqlstore
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"time"
 
@@ -19,11 +20,31 @@ const partitionBy = `(SELECT coalesce((SELECT partition_by FROM tenants AS same 
 // setPartitionBy completes a new row of tenants. It fails before migration 2, and so is left out for ring.ByKey.
 const setPartitionBy = "UPDATE tenants SET partition_by = $2 WHERE id = $1"
 
-// settings are the columns frozen and audit of a row of tenants, which are read like partitionBy.
+// settings are the columns frozen, audit and state of a row of tenants, which are read like partitionBy.
 const settings = `(SELECT coalesce((SELECT frozen FROM tenants AS same WHERE same.id = tenants.id), false)
 	FROM (SELECT false AS frozen) AS before_migration),
 	(SELECT coalesce((SELECT audit FROM tenants AS same WHERE same.id = tenants.id), false)
-	FROM (SELECT false AS audit) AS before_migration)`
+	FROM (SELECT false AS audit) AS before_migration),
+	(SELECT coalesce((SELECT state FROM tenants AS same WHERE same.id = tenants.id), '')
+	FROM (SELECT '' AS state) AS before_migration)`
+
+// setState fails before migration 3, and so is left out unless the state changes.
+const setState = "UPDATE tenants SET state = $2 WHERE id = $1"
+
+func encodeState(s coord.TenantState) string {
+	text, _ := json.Marshal(s) // Numbers and strings always have an encoding.
+	return string(text)
+}
+
+func decodeState(id, text string) (s coord.TenantState, _ error) {
+	if text == "" {
+		return s, nil
+	}
+	if err := json.Unmarshal([]byte(text), &s); err != nil {
+		return s, fmt.Errorf("decode the state of tenant %q: %w", id, err)
+	}
+	return s, nil
+}
 
 // tenantColumns are the columns of a coord.Tenant, including the topology's epoch at the time of the read.
 const tenantColumns = `id, replication_factor, created_at, updated_at, operations_per_second, bytes_per_second,
@@ -31,11 +52,16 @@ const tenantColumns = `id, replication_factor, created_at, updated_at, operation
 
 func scanTenant(r Row) (t coord.Tenant, err error) {
 	var created, updated int64
+	var state string
 	err = r.Scan(&t.ID, &t.ReplicationFactor, &created, &updated,
 		&t.Limits.OperationsPerSecond, &t.Limits.BytesPerSecond, &t.Limits.Concurrency,
-		&t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf, &t.PartitionBy, &t.Frozen, &t.Audit)
+		&t.Limits.StoredBytes, &t.Keyspace, &t.Since, &t.AsOf, &t.PartitionBy, &t.Frozen, &t.Audit, &state)
+	if err != nil {
+		return t, err
+	}
 	t.CreatedAt = time.Unix(created, 0).UTC()
 	t.UpdatedAt = time.Unix(updated, 0).UTC()
+	t.TenantState, err = decodeState(t.ID, state)
 	return t, err
 }
 
@@ -101,6 +127,12 @@ func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch u
 				return err
 			}
 		}
+		t.Closed = spec.Closed
+		if spec.Closed {
+			if err := tx.Exec(setState, id, encodeState(t.TenantState)); err != nil {
+				return err
+			}
+		}
 		if spec.PartitionBy == ring.ByKey {
 			return nil
 		}
@@ -152,7 +184,21 @@ func (s *Store) SetTenant(ctx context.Context, id string, change coord.SettingsC
 		}
 		// In a RETURNING clause of Postgres, the subqueries of tenantColumns would find the old settings.
 		t, err = oneTenant(tx, coord.ErrTenantNotFound, id, "SELECT "+tenantColumns+" FROM tenants WHERE id = $1", id)
-		return err
+		if err != nil {
+			return err
+		}
+		// A restore must not open a later tenant with the same id. The error undoes the update.
+		if err := guard.Of(ctx).Check(&t); err != nil {
+			return err
+		}
+
+		// The update has locked the row, so no concurrent change of the state is lost.
+		state := change.Apply(t.TenantState, time.Now())
+		if state == t.TenantState {
+			return nil
+		}
+		t.TenantState = state
+		return tx.Exec(setState, id, encodeState(state))
 	})
 	if err != nil {
 		return coord.Tenant{}, err

@@ -41,6 +41,7 @@ type Options struct {
 	// former member stays open that long.
 	OperationTimeout time.Duration
 	MaxClockOffset   time.Duration
+	IdempotencyTTL   time.Duration
 	TenantTTL        time.Duration
 	TenantCacheSize  int
 	TopologyInterval time.Duration

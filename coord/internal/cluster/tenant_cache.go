@@ -221,8 +221,9 @@ func (t *Tenants) load(ctx context.Context, id string) (_ *cachedTenant, err err
 	}
 
 	// The first record of a tenant that a poll finds counts as no change, and so has not discarded this load.
-	if known := t.catalog.KnownRecord(id); known.Frozen && known.After(tenant.Record()) {
-		tenant.Frozen = true
+	if known := t.catalog.KnownRecord(id); known.After(tenant.Record()) {
+		tenant.Frozen = tenant.Frozen || known.Frozen
+		tenant.Closed = tenant.Closed || known.State.Closed
 	}
 
 	confirmedUntil := min(min(began, storeTrusted).Add(t.lease()), t.topologyLease(ctx, began))

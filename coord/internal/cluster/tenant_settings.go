@@ -9,20 +9,49 @@ import (
 )
 
 // SetTenant changes a tenant's settings for all coordinators, and returns the changed tenant, or ErrTenantNotFound.
-// A freeze returns only when no write can be acknowledged any more, whatever the deadline of ctx.
+// Freezing and closing return only when no write can be acknowledged any more, whatever the deadline of ctx.
 func (t *Tenants) SetTenant(ctx context.Context, id string, change coord.SettingsChange) (coord.Tenant, error) {
+	if change.StateChange != (coord.StateChange{}) {
+		if err := t.checkStateVersion(ctx); err != nil {
+			return coord.Tenant{}, err
+		}
+	}
+	if p := change.Undone; p != nil {
+		until := t.clock.Wall().Add(t.options.IdempotencyTTL)
+		change.Undone = &coord.UndonePeriod{From: p.From, To: p.To, Until: until.UnixNano()}
+	}
+
 	tenant, err := t.catalog.SetTenant(ctx, id, change)
-	freezes := change.Frozen != nil && *change.Frozen
-	if err != nil || !freezes {
+	stopsWrites := isSet(change.Frozen) || isSet(change.Closed)
+	if err != nil || !stopsWrites {
 		return tenant, t.publish(ctx, id, err)
 	}
 
-	// A tenant that was frozen already needs the wait too, because the earlier command may have been interrupted.
+	// A tenant that had the setting already needs the wait too, because the earlier command may have been interrupted.
 	t.cache.Invalidate(id)
 	waited := backoff.Sleep(t.life, t.PermitLife())
 	if !waited {
-		return coord.Tenant{}, fmt.Errorf("%w: tenant %q may still have writes in progress; freeze it again",
+		return coord.Tenant{}, fmt.Errorf("%w: tenant %q may still have writes in progress; repeat the command",
 			coord.ErrShuttingDown, id)
 	}
 	return tenant, nil
+}
+
+func isSet(setting *bool) bool { return setting != nil && *setting }
+
+// checkStateVersion fails while a process may run that would ignore or drop a coord.TenantState.
+func (t *Tenants) checkStateVersion(ctx context.Context) error {
+	tooOld := func() bool {
+		topology := &t.view.Load().Topology
+		return topology.Version > 0 && topology.ClusterVersion() < coord.ClusterVersion8
+	}
+	if !tooOld() {
+		return nil
+	}
+	// Another coordinator may just have finished the upgrade.
+	if err := t.refreshView(ctx); err != nil || !tooOld() {
+		return err
+	}
+	return fmt.Errorf("%w: closing a tenant, as a restore or an undo does, needs release 0.8.0 everywhere, and then: "+
+		"coordinator upgrade finish", coord.ErrUpgradeUnfinished)
 }

@@ -62,6 +62,12 @@ func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coor
 		return coord.Tenant{}, err
 	}
 
+	if spec.Closed {
+		if err := t.checkStateVersion(ctx); err != nil {
+			return coord.Tenant{}, err
+		}
+	}
+
 	spec.Tentative = true
 	for attempt := 1; ; attempt++ {
 		v := t.view.Load()

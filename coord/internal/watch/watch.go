@@ -242,7 +242,7 @@ func (w *watch) step(ctx context.Context) error {
 // follow switches the watch to the change logs of the current ring's nodes.
 func (w *watch) follow(ctx context.Context) error {
 	// Tenants.Await takes a lock that all watches of the tenant share, and is needed only for a new view.
-	if w.follows(w.hub.cluster.View()) && !w.tenantIsGone() {
+	if w.follows(w.hub.cluster.View()) && !w.tenantMayRefuse() {
 		return nil
 	}
 
@@ -322,13 +322,14 @@ func (w *watch) follows(v *cluster.View) bool {
 // out, so that no step waits for a node that is still silent.
 func (w *watch) missesReachableLog() bool { return w.incomplete && w.feed.reachesLogUnknownTo(w) }
 
-// tenantIsGone reports whether the watch's tenant is known to be deleted. It never loads the tenant, because thousands
-// of idle watches would keep the metadata store busy, and push the tenants with requests out of the cache.
-func (w *watch) tenantIsGone() bool {
+// tenantMayRefuse reports whether the watch's tenant is known to be deleted or closed. It never loads the tenant:
+// thousands of idle watches would keep the metadata store busy, and push the tenants with requests out of the cache.
+func (w *watch) tenantMayRefuse() bool {
 	if tenant, cached := w.hub.cluster.Tenants.Peek(w.req.Tenant); cached {
-		return tenant.Keyspace != w.keyspace
+		return tenant.Keyspace != w.keyspace || tenant.Closed
 	}
-	return w.hub.cluster.Catalog().KnownDeleted(w.keyspace)
+	record := w.hub.cluster.Catalog().KnownRecord(w.req.Tenant)
+	return record.Deletes(w.keyspace) || record.State.Closed
 }
 
 // read passes new entries of the nodes' change logs to follower.read, while the next batch has room. The logs are read

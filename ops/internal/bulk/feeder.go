@@ -109,7 +109,7 @@ func (f *feeder) finish() {
 // failsAll reports whether every other record would get the same error.
 func failsAll(err error) bool {
 	switch remote.Reason(err) {
-	case "TENANT_NOT_FOUND", "TENANT_FROZEN", "UNAUTHENTICATED", "FORBIDDEN":
+	case "TENANT_NOT_FOUND", "TENANT_FROZEN", "TENANT_CLOSED", "UNAUTHENTICATED", "FORBIDDEN":
 		return true
 	case "":
 		return status.Code(err) == codes.Unavailable // No coordinator is reachable.

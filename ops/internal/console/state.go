@@ -79,6 +79,7 @@ type shownTenant struct {
 	Factor int    `json:"replication_factor"`
 	Rule   string `json:"partition_by"`
 	Frozen bool   `json:"frozen"`
+	Closed bool   `json:"closed"`
 	Audit  bool   `json:"audit"`
 	Stored int64  `json:"stored"` // Stored counts the bytes of keys and values, or is -1 if unknown.
 	// Overhead counts the tenant's bytes on disk other than the keys and values in Stored.
@@ -318,8 +319,8 @@ func (s span) tenants(known *catalogue, fallback coord.TenantLimits) []shownTena
 			stored = known.stored[i]
 		}
 		l := t.Limits.Or(fallback)
-		all = append(all, shownTenant{t.ID, t.ReplicationFactor, t.PartitionBy.String(), t.Frozen, t.Audit, stored.Live,
-			stored.LeasesAndReceipts + stored.Tombstones + stored.Transient,
+		all = append(all, shownTenant{t.ID, t.ReplicationFactor, t.PartitionBy.String(), t.Frozen, t.Closed, t.Audit,
+			stored.Live, stored.LeasesAndReceipts + stored.Tombstones + stored.Transient,
 			shownLimits{
 				max(l.OperationsPerSecond, 0), max(l.BytesPerSecond, 0), max(l.Concurrency, 0), max(l.StoredBytes, 0),
 			}, rates[t.ID]})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"time"
+	"unicode/utf8"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/guard"
@@ -30,7 +31,9 @@ func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest)
 		return nil, fmt.Errorf("%w: partition_by: %w", coord.ErrInvalidRequest, err)
 	}
 
-	spec := coord.TenantSpec{ID: req.TenantId, ReplicationFactor: int(factor), PartitionBy: rule, Audit: req.Audit}
+	spec := coord.TenantSpec{
+		ID: req.TenantId, ReplicationFactor: int(factor), PartitionBy: rule, Audit: req.Audit, Closed: req.Closed,
+	}
 	tenant, err := s.Engine().Tenants.CreateTenant(ctx, spec)
 	if err != nil {
 		return nil, err
@@ -41,6 +44,7 @@ func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest)
 		ReplicationFactor: int32(tenant.ReplicationFactor),
 		PartitionBy:       tenant.PartitionBy.String(),
 		Audit:             tenant.Audit,
+		Closed:            tenant.Closed,
 		CreatedAt:         tenant.CreatedAt.Unix(),
 	}, nil
 }
@@ -84,6 +88,8 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 		PartitionBy:       t.PartitionBy.String(),
 		Frozen:            t.Frozen,
 		Audit:             t.Audit,
+		Closed:            t.Closed,
+		RestoredBackup:    t.Restored,
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
 		Keyspace:          t.Keyspace,
@@ -195,21 +201,41 @@ func (s *Service) DeleteTenantIf(ctx context.Context, id, keyspace string) (*pb.
 	return resp, nil
 }
 
-// SetTenant changes whether a tenant is frozen, and whether its writes are audited.
+// SetTenant changes a tenant's settings, and the state that restores and undos keep.
 func (s *Service) SetTenant(ctx context.Context, req *pb.SetTenantRequest) (*pb.SetTenantResponse, error) {
-	if err := check.Tenant(req.TenantId); err != nil {
-		return nil, err
-	}
-	if req.Frozen == nil && req.Audit == nil {
-		return nil, check.Invalid("no setting is given, want frozen or audit")
-	}
-	t, err := s.Engine().Tenants.SetTenant(ctx, req.TenantId, coord.SettingsChange{
-		Frozen: req.Frozen, Audit: req.Audit,
-	})
+	change, err := settingsChange(req)
 	if err != nil {
 		return nil, err
 	}
-	return &pb.SetTenantResponse{TenantId: t.ID, Frozen: t.Frozen, Audit: t.Audit}, nil
+	if req.Keyspace != "" {
+		ctx = guard.With(ctx, fence{guard.Of(ctx), guard.Keyspace(req.Keyspace)})
+	}
+	t, err := s.Engine().Tenants.SetTenant(ctx, req.TenantId, change)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.SetTenantResponse{TenantId: t.ID, Frozen: t.Frozen, Audit: t.Audit, Closed: t.Closed}, nil
+}
+
+// settingsChange validates a request, and converts it.
+func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
+	change := coord.SettingsChange{Frozen: req.Frozen, Audit: req.Audit}
+	change.Closed = req.Closed
+	change.Restored = req.RestoredBackup
+	if p := req.Undone; p != nil {
+		if p.From < 0 || p.To < p.From {
+			return change, check.Invalid("undone is from %d to %d, want 0 <= from <= to", p.From, p.To)
+		}
+		change.Undone = &coord.UndonePeriod{From: p.From, To: p.To}
+	}
+
+	if id := req.GetRestoredBackup(); len(id) > coord.MaxIDBytes || !utf8.ValidString(id) {
+		return change, check.Invalid("restored_backup is no id, want at most %d bytes of UTF-8", coord.MaxIDBytes)
+	}
+	if change == (coord.SettingsChange{}) {
+		return change, check.Invalid("no setting is given, want frozen, closed or audit")
+	}
+	return change, check.Tenant(req.TenantId)
 }
 
 // SetTenantLimits changes a tenant's own limits.

@@ -55,6 +55,9 @@ func (s *Service) Follow(ctx context.Context, tenant, name string, send func(coo
 			if err := s.opts.Permit(ctx, tenant, name, false); err != nil {
 				return err
 			}
+			if _, err := s.opts.Keyspace(ctx, tenant); err != nil { // The tenant may have been closed.
+				return err
+			}
 			s.opts.Limiter.Charge(tenant, len(name)+len(l.Holder)+len(l.Value))
 			sending(true)
 			defer sending(false)

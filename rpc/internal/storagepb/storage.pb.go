@@ -3963,7 +3963,10 @@ type TenantRecord struct {
 	StoredBytes         int64                  `protobuf:"zigzag64,11,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
 	PartitionBy         uint32                 `protobuf:"varint,12,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // 0: key, 1: tag, 2: tenant
 	Frozen              bool                   `protobuf:"varint,13,opt,name=frozen,proto3" json:"frozen,omitempty"`
-	Audit               bool                   `protobuf:"varint,14,opt,name=audit,proto3" json:"audit,omitempty"` // likewise
+	Audit               bool                   `protobuf:"varint,14,opt,name=audit,proto3" json:"audit,omitempty"`      // likewise
+	Closed              bool                   `protobuf:"varint,15,opt,name=closed,proto3" json:"closed,omitempty"`    // from cluster version 8, like the following fields
+	Restored            string                 `protobuf:"bytes,16,opt,name=restored,proto3" json:"restored,omitempty"` // the id of a backup
+	Undone              []*UndonePeriod        `protobuf:"bytes,17,rep,name=undone,proto3" json:"undone,omitempty"`     // none, or as many as a record has
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -4096,6 +4099,88 @@ func (x *TenantRecord) GetAudit() bool {
 	return false
 }
 
+func (x *TenantRecord) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+func (x *TenantRecord) GetRestored() string {
+	if x != nil {
+		return x.Restored
+	}
+	return ""
+}
+
+func (x *TenantRecord) GetUndone() []*UndonePeriod {
+	if x != nil {
+		return x.Undone
+	}
+	return nil
+}
+
+// All times are Unix nanoseconds.
+type UndonePeriod struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64                  `protobuf:"varint,2,opt,name=to,proto3" json:"to,omitempty"`
+	Until         int64                  `protobuf:"varint,3,opt,name=until,proto3" json:"until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UndonePeriod) Reset() {
+	*x = UndonePeriod{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndonePeriod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndonePeriod) ProtoMessage() {}
+
+func (x *UndonePeriod) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndonePeriod.ProtoReflect.Descriptor instead.
+func (*UndonePeriod) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *UndonePeriod) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *UndonePeriod) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *UndonePeriod) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
 type CatalogRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`                            // of the node that is meant; empty: any
@@ -4112,7 +4197,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4124,7 +4209,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4137,7 +4222,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -4213,7 +4298,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4225,7 +4310,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4238,7 +4323,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -4317,7 +4402,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4414,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4427,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -4370,7 +4455,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4382,7 +4467,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4395,7 +4480,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -4429,7 +4514,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4441,7 +4526,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4454,7 +4539,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -4481,7 +4566,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4493,7 +4578,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4506,7 +4591,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -4532,7 +4617,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4544,7 +4629,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4557,7 +4642,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -4585,7 +4670,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4597,7 +4682,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4610,7 +4695,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -4673,7 +4758,7 @@ type PollsRequest struct {
 
 func (x *PollsRequest) Reset() {
 	*x = PollsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +4770,7 @@ func (x *PollsRequest) String() string {
 func (*PollsRequest) ProtoMessage() {}
 
 func (x *PollsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +4783,7 @@ func (x *PollsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsRequest.ProtoReflect.Descriptor instead.
 func (*PollsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PollsRequest) GetPolls() []*Poll {
@@ -4725,7 +4810,7 @@ type Poll struct {
 
 func (x *Poll) Reset() {
 	*x = Poll{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4737,7 +4822,7 @@ func (x *Poll) String() string {
 func (*Poll) ProtoMessage() {}
 
 func (x *Poll) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4750,7 +4835,7 @@ func (x *Poll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Poll.ProtoReflect.Descriptor instead.
 func (*Poll) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Poll) GetId() uint64 {
@@ -4776,7 +4861,7 @@ type PollsResponse struct {
 
 func (x *PollsResponse) Reset() {
 	*x = PollsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4788,7 +4873,7 @@ func (x *PollsResponse) String() string {
 func (*PollsResponse) ProtoMessage() {}
 
 func (x *PollsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4801,7 +4886,7 @@ func (x *PollsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsResponse.ProtoReflect.Descriptor instead.
 func (*PollsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PollsResponse) GetResults() []*PollResult {
@@ -4824,7 +4909,7 @@ type PollResult struct {
 
 func (x *PollResult) Reset() {
 	*x = PollResult{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4836,7 +4921,7 @@ func (x *PollResult) String() string {
 func (*PollResult) ProtoMessage() {}
 
 func (x *PollResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4849,7 +4934,7 @@ func (x *PollResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollResult.ProtoReflect.Descriptor instead.
 func (*PollResult) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PollResult) GetId() uint64 {
@@ -4900,7 +4985,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4912,7 +4997,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4925,7 +5010,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -4977,7 +5062,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4989,7 +5074,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5002,7 +5087,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -5052,7 +5137,7 @@ type OpenPromisesRequest struct {
 
 func (x *OpenPromisesRequest) Reset() {
 	*x = OpenPromisesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5064,7 +5149,7 @@ func (x *OpenPromisesRequest) String() string {
 func (*OpenPromisesRequest) ProtoMessage() {}
 
 func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5077,7 +5162,7 @@ func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesRequest.ProtoReflect.Descriptor instead.
 func (*OpenPromisesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OpenPromisesRequest) GetEpoch() uint64 {
@@ -5113,7 +5198,7 @@ type OpenPromisesResponse struct {
 
 func (x *OpenPromisesResponse) Reset() {
 	*x = OpenPromisesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5125,7 +5210,7 @@ func (x *OpenPromisesResponse) String() string {
 func (*OpenPromisesResponse) ProtoMessage() {}
 
 func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5138,7 +5223,7 @@ func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesResponse.ProtoReflect.Descriptor instead.
 func (*OpenPromisesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *OpenPromisesResponse) GetCount() uint32 {
@@ -5172,7 +5257,7 @@ type PromisedKeys struct {
 
 func (x *PromisedKeys) Reset() {
 	*x = PromisedKeys{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5184,7 +5269,7 @@ func (x *PromisedKeys) String() string {
 func (*PromisedKeys) ProtoMessage() {}
 
 func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5197,7 +5282,7 @@ func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromisedKeys.ProtoReflect.Descriptor instead.
 func (*PromisedKeys) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PromisedKeys) GetKeyspace() string {
@@ -5224,7 +5309,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5236,7 +5321,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5249,7 +5334,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -5275,7 +5360,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5287,7 +5372,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5300,7 +5385,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -5326,7 +5411,7 @@ type PruneRequest struct {
 
 func (x *PruneRequest) Reset() {
 	*x = PruneRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5338,7 +5423,7 @@ func (x *PruneRequest) String() string {
 func (*PruneRequest) ProtoMessage() {}
 
 func (x *PruneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5351,7 +5436,7 @@ func (x *PruneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRequest.ProtoReflect.Descriptor instead.
 func (*PruneRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *PruneRequest) GetTopology() *TopologyStamp {
@@ -5420,7 +5505,7 @@ type PruneResponse struct {
 
 func (x *PruneResponse) Reset() {
 	*x = PruneResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5432,7 +5517,7 @@ func (x *PruneResponse) String() string {
 func (*PruneResponse) ProtoMessage() {}
 
 func (x *PruneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5445,7 +5530,7 @@ func (x *PruneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneResponse.ProtoReflect.Descriptor instead.
 func (*PruneResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PruneResponse) GetKeyspace() string {
@@ -5515,7 +5600,7 @@ type DiscardRequest struct {
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5527,7 +5612,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5540,7 +5625,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -5572,7 +5657,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5584,7 +5669,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5597,7 +5682,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -5614,7 +5699,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5626,7 +5711,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5639,7 +5724,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -5689,7 +5774,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5701,7 +5786,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5714,7 +5799,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -5751,7 +5836,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +5848,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +5861,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{69}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -5818,7 +5903,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5830,7 +5915,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5843,7 +5928,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{70}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -5878,7 +5963,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +5975,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5903,7 +5988,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{71}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -5930,7 +6015,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5942,7 +6027,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5955,7 +6040,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{72}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -5983,7 +6068,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6080,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6093,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{73}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -6042,7 +6127,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6054,7 +6139,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6067,7 +6152,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{74}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -6092,7 +6177,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6104,7 +6189,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6117,7 +6202,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{75}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{76}
 }
 
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
@@ -6469,7 +6554,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x12\n" +
-	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xcf\x03\n" +
+	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xbc\x04\n" +
 	"\fTenantRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
@@ -6489,7 +6574,14 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\fstored_bytes\x18\v \x01(\x12R\vstoredBytes\x12!\n" +
 	"\fpartition_by\x18\f \x01(\rR\vpartitionBy\x12\x16\n" +
 	"\x06frozen\x18\r \x01(\bR\x06frozen\x12\x14\n" +
-	"\x05audit\x18\x0e \x01(\bR\x05audit\"\xb2\x02\n" +
+	"\x05audit\x18\x0e \x01(\bR\x05audit\x12\x16\n" +
+	"\x06closed\x18\x0f \x01(\bR\x06closed\x12\x1a\n" +
+	"\brestored\x18\x10 \x01(\tR\brestored\x127\n" +
+	"\x06undone\x18\x11 \x03(\v2\x1f.pairdb.storage.v1.UndonePeriodR\x06undone\"H\n" +
+	"\fUndonePeriod\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x14\n" +
+	"\x05until\x18\x03 \x01(\x03R\x05until\"\xb2\x02\n" +
 	"\x0eCatalogRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\x126\n" +
@@ -6740,7 +6832,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -6790,38 +6882,39 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*SpanChecksums)(nil),         // 45: pairdb.storage.v1.SpanChecksums
 	(*TopologyStamp)(nil),         // 46: pairdb.storage.v1.TopologyStamp
 	(*TenantRecord)(nil),          // 47: pairdb.storage.v1.TenantRecord
-	(*CatalogRequest)(nil),        // 48: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),       // 49: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),          // 50: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),         // 51: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),        // 52: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),        // 53: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),       // 54: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),        // 55: pairdb.storage.v1.ChangesRequest
-	(*PollsRequest)(nil),          // 56: pairdb.storage.v1.PollsRequest
-	(*Poll)(nil),                  // 57: pairdb.storage.v1.Poll
-	(*PollsResponse)(nil),         // 58: pairdb.storage.v1.PollsResponse
-	(*PollResult)(nil),            // 59: pairdb.storage.v1.PollResult
-	(*ChangesResponse)(nil),       // 60: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 61: pairdb.storage.v1.KeyChange
-	(*OpenPromisesRequest)(nil),   // 62: pairdb.storage.v1.OpenPromisesRequest
-	(*OpenPromisesResponse)(nil),  // 63: pairdb.storage.v1.OpenPromisesResponse
-	(*PromisedKeys)(nil),          // 64: pairdb.storage.v1.PromisedKeys
-	(*ClearRequest)(nil),          // 65: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 66: pairdb.storage.v1.ClearResponse
-	(*PruneRequest)(nil),          // 67: pairdb.storage.v1.PruneRequest
-	(*PruneResponse)(nil),         // 68: pairdb.storage.v1.PruneResponse
-	(*DiscardRequest)(nil),        // 69: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 70: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 71: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 72: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 73: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 74: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 75: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 76: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 77: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 78: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 79: pairdb.storage.v1.CloseSnapshotResponse
+	(*UndonePeriod)(nil),          // 48: pairdb.storage.v1.UndonePeriod
+	(*CatalogRequest)(nil),        // 49: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 50: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 51: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 52: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 53: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 54: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 55: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 56: pairdb.storage.v1.ChangesRequest
+	(*PollsRequest)(nil),          // 57: pairdb.storage.v1.PollsRequest
+	(*Poll)(nil),                  // 58: pairdb.storage.v1.Poll
+	(*PollsResponse)(nil),         // 59: pairdb.storage.v1.PollsResponse
+	(*PollResult)(nil),            // 60: pairdb.storage.v1.PollResult
+	(*ChangesResponse)(nil),       // 61: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 62: pairdb.storage.v1.KeyChange
+	(*OpenPromisesRequest)(nil),   // 63: pairdb.storage.v1.OpenPromisesRequest
+	(*OpenPromisesResponse)(nil),  // 64: pairdb.storage.v1.OpenPromisesResponse
+	(*PromisedKeys)(nil),          // 65: pairdb.storage.v1.PromisedKeys
+	(*ClearRequest)(nil),          // 66: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 67: pairdb.storage.v1.ClearResponse
+	(*PruneRequest)(nil),          // 68: pairdb.storage.v1.PruneRequest
+	(*PruneResponse)(nil),         // 69: pairdb.storage.v1.PruneResponse
+	(*DiscardRequest)(nil),        // 70: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 71: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 72: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 73: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 74: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 75: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 76: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 77: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 78: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 79: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 80: pairdb.storage.v1.CloseSnapshotResponse
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	6,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -6840,7 +6933,7 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	10, // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
 	9,  // 14: pairdb.storage.v1.Reply.missing:type_name -> pairdb.storage.v1.RoundKey
 	13, // 15: pairdb.storage.v1.Reply.failure:type_name -> pairdb.storage.v1.Failure
-	49, // 16: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
+	50, // 16: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
 	13, // 17: pairdb.storage.v1.ScanReply.failure:type_name -> pairdb.storage.v1.Failure
 	2,  // 18: pairdb.storage.v1.Failure.kinds:type_name -> pairdb.storage.v1.ErrorKind
 	14, // 19: pairdb.storage.v1.Failure.older_disk:type_name -> pairdb.storage.v1.OlderDisk
@@ -6868,78 +6961,79 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	42, // 41: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
 	34, // 42: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
 	45, // 43: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	46, // 44: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	47, // 45: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	46, // 46: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	47, // 47: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	50, // 48: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	50, // 49: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	57, // 50: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
-	55, // 51: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
-	59, // 52: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
-	60, // 53: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
-	13, // 54: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
-	61, // 55: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	64, // 56: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
-	9,  // 57: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
-	46, // 58: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	34, // 59: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	34, // 60: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	33, // 61: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	33, // 62: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	75, // 63: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	75, // 64: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	4,  // 65: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	18, // 66: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	22, // 67: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
-	26, // 68: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	29, // 69: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	32, // 70: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	37, // 71: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
-	43, // 72: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	48, // 73: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	51, // 74: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	53, // 75: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	55, // 76: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	56, // 77: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
-	4,  // 78: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
-	62, // 79: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
-	65, // 80: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	67, // 81: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	69, // 82: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	71, // 83: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	24, // 84: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	73, // 85: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	76, // 86: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	78, // 87: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	5,  // 88: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	19, // 89: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	23, // 90: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
-	27, // 91: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	30, // 92: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	35, // 93: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	38, // 94: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
-	44, // 95: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	49, // 96: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	52, // 97: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	54, // 98: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	60, // 99: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	58, // 100: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
-	5,  // 101: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
-	63, // 102: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
-	66, // 103: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	68, // 104: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	70, // 105: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	72, // 106: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	25, // 107: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	74, // 108: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	77, // 109: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	79, // 110: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	88, // [88:111] is the sub-list for method output_type
-	65, // [65:88] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	48, // 44: pairdb.storage.v1.TenantRecord.undone:type_name -> pairdb.storage.v1.UndonePeriod
+	46, // 45: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	47, // 46: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	46, // 47: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	47, // 48: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	51, // 49: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	51, // 50: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	58, // 51: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	56, // 52: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	60, // 53: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	61, // 54: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	13, // 55: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
+	62, // 56: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	65, // 57: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
+	9,  // 58: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
+	46, // 59: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	34, // 60: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	34, // 61: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	33, // 62: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	33, // 63: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	76, // 64: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	76, // 65: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	4,  // 66: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	18, // 67: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	22, // 68: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
+	26, // 69: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	29, // 70: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	32, // 71: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	37, // 72: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
+	43, // 73: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	49, // 74: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	52, // 75: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	54, // 76: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	56, // 77: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	57, // 78: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	4,  // 79: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
+	63, // 80: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
+	66, // 81: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	68, // 82: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	70, // 83: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	72, // 84: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	24, // 85: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	74, // 86: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	77, // 87: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	79, // 88: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	5,  // 89: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	19, // 90: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	23, // 91: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
+	27, // 92: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	30, // 93: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	35, // 94: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	38, // 95: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
+	44, // 96: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	50, // 97: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	53, // 98: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	55, // 99: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	61, // 100: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	59, // 101: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	5,  // 102: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
+	64, // 103: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
+	67, // 104: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	69, // 105: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	71, // 106: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	73, // 107: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	25, // 108: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	75, // 109: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	78, // 110: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	80, // 111: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	89, // [89:112] is the sub-list for method output_type
+	66, // [66:89] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -6947,14 +7041,14 @@ func file_internal_storagepb_storage_proto_init() {
 	if File_internal_storagepb_storage_proto != nil {
 		return
 	}
-	file_internal_storagepb_storage_proto_msgTypes[44].OneofWrappers = []any{}
+	file_internal_storagepb_storage_proto_msgTypes[45].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   76,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

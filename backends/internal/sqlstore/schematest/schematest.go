@@ -70,6 +70,12 @@ func Run(t *testing.T, database func(*testing.T) Build) {
 		partitionRules(f)
 	})
 
+	t.Run("a tenant has a state from version 8", func(t *testing.T) {
+		f := fixture{T: t, build: database(t)}
+		f.store, f.db = f.open()
+		tenantStates(f)
+	})
+
 	t.Run("the tables of release 0.3.0 stay until version 4", func(t *testing.T) {
 		f := fixture{T: t, build: database(t)}
 		f.store, f.db = f.open()

@@ -139,7 +139,8 @@ function showTenants(tenants) {
     name(t.id), ...[t.stored, t.overhead].map((size) => t.stored < 0 ? '–' : bytes(size)),
     t.replication_factor || '–', t.partition_by || '–', number(t.reads), number(t.writes),
     [number(t.failed), t.failed ? 'bad' : ''], [number(t.rejected), t.rejected ? 'warn' : ''],
-    [[t.frozen && 'frozen', t.audit && 'audit'].filter(Boolean).join(', ') || '–', t.frozen ? 'warn' : ''],
+    [[t.closed && 'closed', t.frozen && 'frozen', t.audit && 'audit'].filter(Boolean).join(', ') || '–',
+      t.closed || t.frozen ? 'warn' : ''],
     t.replication_factor ? editable(t) : '–'], { 'data-tenant': t.id })));
   if (!tenants.length) {
     table.tBodies[0].append(line(table, 'none yet; create one with: coordinator tenant create NAME', 'dim'));

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -188,6 +189,30 @@ var rules = []struct {
 		}
 		if changed := t.changed(keys); len(changed) > 0 {
 			t.t.Errorf("the keys %v have changed", changed)
+		}
+	}},
+	{name: "a closed tenant refuses callers without a token", check: func(t *trial) { t.refusesWhileClosed("") }},
+	{name: "a closed tenant refuses its clients", settings: settings{tokens: true}, check: func(t *trial) {
+		t.refusesWhileClosed(t.token(time.Hour, "*"))
+	}},
+	{name: "a closed tenant serves an administrator", settings: settings{tokens: true}, check: func(t *trial) {
+		keys := t.prepare(1)
+		t.setClosed(true)
+		admin := t.connect(t.site, t.token(time.Hour, cluster.Tenant, "admin"))
+		if value, err := admin.Get(keys[0]); err != nil || value != oldValue {
+			t.t.Errorf("got %q and %v, want the value", value, err)
+		}
+	}},
+	{name: "a closed tenant ends its streams", check: func(t *trial) {
+		var closing sync.WaitGroup
+		closing.Go(func() {
+			time.Sleep(time.Second)
+			t.setClosed(true)
+		})
+		watched := t.connect(t.site, "").watch()
+		closing.Wait()
+		if watched && t.gate.Rejections().Of(t.name, closed) == 0 {
+			t.t.Error("the stream has ended for another reason")
 		}
 	}},
 	{name: "the quota applies", check: func(t *trial) {

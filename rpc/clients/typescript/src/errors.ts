@@ -13,6 +13,7 @@ const TEMPORARY = [
   "RATE_LIMIT_EXCEEDED",
   "SHUTTING_DOWN",
   "STARTING",
+  "TENANT_CLOSED",
   "TOKEN_UNAVAILABLE", // The token function has failed.
   "UNAVAILABLE", // No coordinator has responded.
 ] as const;

@@ -16,6 +16,8 @@ export interface Tenant {
   createdAt: Date;
   /** Writes fail with `TENANT_FROZEN`. */
   frozen: boolean;
+  /** Requests for keys and leases fail with `TENANT_CLOSED`. */
+  closed: boolean;
   /** The audit log records the tenant's writes. */
   audit: boolean;
 }
@@ -54,6 +56,7 @@ interface TenantBody {
   created_at: number;
   generation?: string;
   frozen?: boolean;
+  closed?: boolean;
   audit?: boolean;
 }
 
@@ -137,9 +140,9 @@ function pathOf(id: string): string {
 
 function tenantOf(body: TenantBody): Tenant {
   const { tenant_id: id, replication_factor: replicationFactor, partition_by: partitionBy = "key" } = body;
-  const { frozen = false, audit = false } = body;
+  const { frozen = false, closed = false, audit = false } = body;
   if (!id) throw new Error("the response has no tenant");
-  return { id, replicationFactor, partitionBy, createdAt: new Date(body.created_at * 1000), frozen, audit };
+  return { id, replicationFactor, partitionBy, createdAt: new Date(body.created_at * 1000), frozen, closed, audit };
 }
 
 function limitsOf(body: LimitsBody): Limits {

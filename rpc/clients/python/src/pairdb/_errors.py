@@ -130,6 +130,12 @@ class TenantFrozen(PairDBError):
     reason = "TENANT_FROZEN"
 
 
+class TenantClosed(PairDBError):
+    """A restore or an undo is rewriting the tenant, or an operator has closed it. It serves only administrators."""
+
+    reason, temporary = "TENANT_CLOSED", True
+
+
 class IndexNotFound(PairDBError):
     """No index fits the query, and the text shows the command that creates one. Or the named index does not exist."""
 

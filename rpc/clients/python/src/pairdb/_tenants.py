@@ -33,6 +33,8 @@ class Tenant:
     """Whether writes raise TenantFrozen."""
     audit: bool = False
     """Whether the audit log records the tenant's writes."""
+    closed: bool = False
+    """Whether requests for keys and leases raise TenantClosed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +159,7 @@ def _tenant(body: Mapping[str, Any]) -> Tenant:
         created_at=datetime.fromtimestamp(body["created_at"], timezone.utc),
         frozen=body.get("frozen", False),
         audit=body.get("audit", False),
+        closed=body.get("closed", False),
     )
 
 

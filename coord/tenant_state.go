@@ -1,0 +1,73 @@
+package coord
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// TenantState is what restores and undos keep in a tenant's record. It is zero before ClusterVersion8.
+// The metadata store and the storage nodes keep it as JSON, so a further field needs no migration.
+type TenantState struct {
+	// Closed refuses the requests of clients with ErrTenantClosed (see guard.Open).
+	Closed bool `json:"closed,omitempty"`
+	// Restored is the id of the last backup of which the tenant has got all keys, or empty.
+	Restored string `json:"restored,omitempty"`
+	// Undone has the periods of the latest undos. Unused elements are zero.
+	Undone UndonePeriods `json:"undone,omitzero"`
+}
+
+// UndonePeriod is a period whose writes an undo may have taken back. All times are Unix nanoseconds.
+type UndonePeriod struct {
+	From int64 `json:"from,omitempty"`
+	To   int64 `json:"to,omitempty"`
+	// Until is when the last idempotency record of the period has expired, so that the period no longer matters.
+	Until int64 `json:"until,omitempty"`
+}
+
+// UndonePeriods is an array, so that records stay small, and can be compared.
+type UndonePeriods [4]UndonePeriod
+
+// Covers reports whether a write at a time lies in a period that still matters.
+func (u *UndonePeriods) Covers(written, now time.Time) bool {
+	return slices.ContainsFunc(u[:], func(p UndonePeriod) bool {
+		return p.From <= written.UnixNano() && written.UnixNano() <= p.To && now.UnixNano() < p.Until
+	})
+}
+
+// add remembers a period. If there is no room, it widens the period that would be forgotten first, because a forgotten
+// period would let a retry report a write that is gone.
+func (u *UndonePeriods) add(p UndonePeriod, now time.Time) {
+	at := slices.IndexFunc(u[:], func(old UndonePeriod) bool { return old.From == p.From && old.To == p.To })
+	if at < 0 {
+		at = slices.Index(u[:], slices.MinFunc(u[:], func(a, b UndonePeriod) int {
+			return cmp.Compare(a.Until, b.Until)
+		}))
+	}
+	if old := u[at]; old.Until > now.UnixNano() {
+		p = UndonePeriod{From: min(p.From, old.From), To: max(p.To, old.To), Until: max(p.Until, old.Until)}
+	}
+	u[at] = p
+}
+
+// StateChange contains new values of a TenantState. A nil field does not change.
+type StateChange struct {
+	Closed   *bool
+	Restored *string
+	// Undone is added to the periods. The engine sets its field Until.
+	Undone *UndonePeriod
+}
+
+// Apply returns the changed state.
+func (c StateChange) Apply(s TenantState, now time.Time) TenantState {
+	if c.Closed != nil {
+		s.Closed = *c.Closed
+	}
+	if c.Restored != nil {
+		s.Restored = *c.Restored
+	}
+	if c.Undone != nil {
+		s.Undone.add(*c.Undone, now)
+	}
+	return s
+}
