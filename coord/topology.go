@@ -20,6 +20,9 @@ type Topology struct {
 	// Store is the random identity of the only metadata store that may order changes. A dump of that store has the
 	// same identity. The first topology sets Store, which then changes only with the epoch.
 	Store string `json:"store,omitempty"`
+	// PageSecret is the random key with which all coordinators seal page tokens. No client may learn it.
+	// It is empty before ClusterVersion8, and then never changes.
+	PageSecret string `json:"page_secret,omitempty"`
 	// Version counts the changes of the document, and is 0 before the first change.
 	Version uint64 `json:"version"`
 	// Epoch rises when the replicas of any key change or are about to, or when an operator accepts an outdated copy of

@@ -115,6 +115,9 @@ func (c *Coordinator) ClusterVersion() coord.ClusterVersion {
 	return c.Cluster.View().Topology.ClusterVersion()
 }
 
+// PageSecret returns the cluster's key for page tokens, or "" if this coordinator has seen none.
+func (c *Coordinator) PageSecret() string { return c.Cluster.View().Topology.PageSecret }
+
 // FinishUpgrade raises the cluster version to the newest that any process supports. The error is
 // coord.ErrUpgradeBlocked if a process lacks that version or does not respond, or while a migration has not ended.
 func (c *Coordinator) FinishUpgrade(ctx context.Context) (u coord.Upgrade, raised bool, err error) {

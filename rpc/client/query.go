@@ -90,7 +90,7 @@ func (c *Client) Query(ctx context.Context, q Query) iter.Seq2[Entry, error] {
 }
 
 // QueryPage returns the q.Limit keys after a cursor, which is empty at first. Only the last page is shorter, and its
-// next cursor is empty. A cursor contains indexed values, and belongs to one query, whose Limit may change.
+// next cursor is empty. A cursor is encrypted, and belongs to one query, whose Limit may change.
 func (c *Client) QueryPage(ctx context.Context, q Query, cursor string) (entries []Entry, next string, err error) {
 	if q.Limit == 0 {
 		return nil, "", invalid(false, "Limit is 0, want the size of a page")

@@ -55,6 +55,8 @@ type Engine struct {
 	StampTime func() coord.Stamp
 	// ClusterVersion returns the newest cluster version that the coordinator has seen. It may be nil.
 	ClusterVersion func() coord.ClusterVersion
+	// PageSecret returns coord.Topology.PageSecret. It never waits, and may be nil.
+	PageSecret func() string
 }
 
 // Transactions runs transactions, and the operations that must respect the locks of transactions.

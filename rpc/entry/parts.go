@@ -34,6 +34,7 @@ func (g *Gate) newLister() *listing.Lister {
 		Read: func(ctx context.Context, tenant, key string) (coord.ReadResult, error) {
 			return g.Read(ctx, &KeyRequest{Tenant: tenant, Key: key, Consistency: coord.Quorum.String()})
 		},
+		SealToken: g.SealPageToken, OpenToken: g.OpenPageToken,
 		Closed: g.Traffic.Closed, Limiter: g.limiter, Timeout: g.opts.ReadTimeout,
 	}
 }

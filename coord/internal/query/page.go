@@ -58,8 +58,7 @@ type page struct {
 	document term.Document
 
 	result coord.QueryPage
-	bytes  int    // bytes is the size of the keys and values in the result.
-	last   string // last is the name of the last candidate in the result.
+	bytes  int // bytes is the size of the keys and values in the result.
 
 	groupAt map[string]int // groupAt maps terms to their place in result.Groups.
 	// fault is why a matching key cannot be counted in groups. A part would look like the whole, so the page fails.
@@ -120,11 +119,11 @@ func (p *page) fill(ctx context.Context, next source) (coord.QueryPage, error) {
 		switch {
 		case taken == 0 && len(s.candidates) > 0:
 			return p.endAfter(after), nil
-		case taken < len(s.candidates):
-			return p.endAfter(s.candidates[taken-1].name), nil
-		case s.end == "":
+		case taken == len(s.candidates) && s.end == "":
 			return p.result, nil
-		case p.room() == 0 || p.exhausted() || p.budget.cost.Visited >= maxVisited:
+		case taken < len(s.candidates) || p.room() == 0:
+			return p.endAfter(s.candidates[taken-1].name), nil
+		case p.exhausted() || p.budget.cost.Visited >= maxVisited:
 			return p.endAfter(s.end), nil
 		}
 
@@ -135,12 +134,8 @@ func (p *page) fill(ctx context.Context, next source) (coord.QueryPage, error) {
 	}
 }
 
-// endAfter returns the result, with a cursor after a name. A full page ends after its last key instead. Applications
-// give that cursor to their users, and a name has the key and the ordered fields of a value that may not match.
+// endAfter returns the result, with a cursor after a name.
 func (p *page) endAfter(name string) coord.QueryPage {
-	if p.room() == 0 {
-		name = p.last
-	}
 	p.result.Next = &coord.QueryCursor{Query: p.hash, Name: name}
 	if p.plan != nil {
 		p.result.Next.Index = p.plan.index.ID()
@@ -149,7 +144,7 @@ func (p *page) endAfter(name string) coord.QueryPage {
 }
 
 // take adds the first matching candidates to the page, and returns how many candidates it has passed.
-// An empty page passes at least one.
+// An empty page passes at least one, and a full page none after its last key.
 func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err error) {
 	for i := range candidates {
 		c := &candidates[i]
@@ -168,6 +163,9 @@ func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err
 			return i, nil
 		}
 		p.add(c)
+		if p.room() == 0 {
+			return i + 1, nil
+		}
 	}
 	return len(candidates), nil
 }
@@ -184,7 +182,6 @@ func (p *page) fits(c *candidate) bool {
 func (p *page) add(c *candidate) {
 	r := &p.result
 	r.Count++
-	p.last = c.name
 	if p.onlyIndex != nil {
 		p.names = append(p.names, c.name)
 	}

@@ -19,5 +19,6 @@ func Reissued(t *coord.Topology, epoch uint64) coord.Topology {
 	next.Epoch = max(next.Epoch, epoch) + 1
 	// Cached tenants become invalid: a replaced ring may have had other replication factors.
 	next.TenantsEpoch = next.Epoch
+	addPageSecret(&next) // The epoch may be that of a lost topology, which had finished an upgrade.
 	return next
 }

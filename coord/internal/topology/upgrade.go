@@ -12,7 +12,15 @@ import (
 func Founded(first coord.Topology, version coord.ClusterVersion) coord.Topology {
 	first.Epoch += version.FirstEpoch()
 	first.Store = rand.Text()
+	addPageSecret(&first)
 	return first
+}
+
+// addPageSecret gives t its secret, once no coordinator would drop it.
+func addPageSecret(t *coord.Topology) {
+	if t.PageSecret == "" && t.ClusterVersion() >= coord.ClusterVersion8 {
+		t.PageSecret = rand.Text()
+	}
 }
 
 // Upgraded returns t at the first epoch of a higher cluster version, with the same ring. Upgraded fails with
@@ -32,5 +40,6 @@ func Upgraded(t *coord.Topology, to coord.ClusterVersion) (coord.Topology, error
 	}
 	next := NextVersion(t)
 	next.Epoch = max(next.Epoch, to.FirstEpoch())
+	addPageSecret(&next)
 	return next, nil
 }

@@ -18,7 +18,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 		Records: e.Cluster.Catalog(),
 		Query:   e.Queries.Query, Indexes: e.Indexes.Known, ChargeEntriesTo: e.KV.ChargeEntriesTo,
 		ChargeScansTo: e.Cluster.ChargeScansTo, WatchTenants: e.Watches.WatchTenants,
-		ChargeSearchesTo: e.Transactions.ChargeSearchesTo,
+		ChargeSearchesTo: e.Transactions.ChargeSearchesTo, PageSecret: e.PageSecret,
 	}
 }
 

@@ -60,7 +60,11 @@ func (s *Service) DeleteIndex(ctx context.Context, req *pb.DeleteIndexRequest) (
 // tenant's rate of operations.
 func (s *Service) EnforceUnique(ctx context.Context, req *pb.EnforceUniqueRequest) (*pb.EnforceUniqueResponse, error) {
 	x := auditedIndex(ctx, req.Index)
-	after, err := pagetoken.ParseUnique(req.PageToken)
+	token, err := s.gate.OpenPageToken(req.TenantId, req.PageToken)
+	if err != nil {
+		return nil, err
+	}
+	after, err := pagetoken.ParseUnique(token)
 	if req.TenantId != "" {
 		err = cmp.Or(err, check.Tenant(req.TenantId))
 	}
@@ -71,8 +75,9 @@ func (s *Service) EnforceUnique(ctx context.Context, req *pb.EnforceUniqueReques
 	uncharged := s.gate.Limiter().DeferScans(ctx, "")
 	request := coord.UniqueRequest{Index: x, Tenant: strings.Clone(req.TenantId), After: after}
 	page, err := s.Engine().EnforceUnique(uncharged, request)
+	next := s.gate.SealPageToken(req.TenantId, pagetoken.ForUnique(page.Next))
 	return &pb.EnforceUniqueResponse{
-		NextPageToken: pagetoken.ForUnique(page.Next), Stage: string(page.Stage), TenantId: page.Tenant,
+		NextPageToken: next, Stage: string(page.Stage), TenantId: page.Tenant,
 		Keys: int64(page.Keys), Duplicates: convert.Each(page.Duplicates, duplicateMessage), Passed: page.Passed,
 	}, err
 }

@@ -30,6 +30,9 @@ type Lister struct {
 	Query func(context.Context, coord.QueryRequest) (coord.QueryPage, error)
 	// Read reads a key from a quorum within the tenant's limits, and returns a collection as JSON.
 	Read func(ctx context.Context, tenant, key string) (coord.ReadResult, error)
+	// SealToken returns the form in which a client gets a page token, and OpenToken is its inverse.
+	SealToken func(tenant, token string) string
+	OpenToken func(tenant, sealed string) (string, error)
 	// Closed returns an error once scans must end, as in a shutdown.
 	Closed  func() error
 	Limiter *limit.Limiter
@@ -71,7 +74,7 @@ func (l *Lister) ShortPage(ctx context.Context, r Range, pageSize int32) (page c
 func (l *Lister) page(
 	ctx context.Context, r Range, pageSize int32, room int,
 ) (page coord.KeysPage, next string, err error) {
-	request, err := r.Check()
+	request, err := l.check(r)
 	if err == nil {
 		request.Limit, err = check.PageSize(pageSize)
 	}
@@ -83,7 +86,21 @@ func (l *Lister) page(
 	} else {
 		page, err = l.keys(ctx, request, 0)
 	}
-	return page, pagetoken.ForKeys(&request, page.Next), err
+	return page, l.nextToken(&request, &page), err
+}
+
+// check is like Range.Check, for a Range whose token may be sealed.
+func (l *Lister) check(r Range) (request coord.KeysRequest, err error) {
+	r.Token, err = l.OpenToken(r.Tenant, r.Token)
+	if err != nil {
+		return request, err
+	}
+	return r.Check()
+}
+
+// nextToken returns the sealed token that continues a listing after a page, or "" at the end.
+func (l *Lister) nextToken(r *coord.KeysRequest, page *coord.KeysPage) string {
+	return l.SealToken(r.Tenant, pagetoken.ForKeys(r, page.Next))
 }
 
 // completeKeys lists one page, and reads the values or sizes that the page lacks.
@@ -137,7 +154,7 @@ type ScanRequest struct {
 // Scan passes each page of keys to send, with a token that continues after the page. The last token is empty.
 // After the first page, Scan runs at the pace of the tenant's operations per second.
 func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.KeysPage, next string) error) error {
-	request, err := r.Check()
+	request, err := l.check(r.Range)
 	if err != nil {
 		return err
 	}
@@ -158,7 +175,7 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 		if err != nil {
 			if empty != nil {
 				// Without this token, a client that resumes would pay for the same dead names again.
-				_ = send(*empty, pagetoken.ForKeys(&request, empty.Next))
+				_ = send(*empty, l.nextToken(&request, empty))
 			}
 			return err
 		}
@@ -166,7 +183,7 @@ func (l *Lister) Scan(ctx context.Context, r ScanRequest, send func(page coord.K
 		empty = &page
 		if len(page.Keys)+len(page.Prefixes) > 0 || page.Next == nil {
 			empty = nil
-			if err := send(page, pagetoken.ForKeys(&request, page.Next)); err != nil {
+			if err := send(page, l.nextToken(&request, &page)); err != nil {
 				return err
 			}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
+	"github.com/pairdb/coordinator/rpc/entry/pagetoken"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
 
@@ -26,6 +27,7 @@ func (e *tenant) lister() *Lister {
 	return &Lister{
 		List: e.list, Read: e.read, Closed: func() error { return e.closed },
 		Limiter: limit.New(limit.Options{}), Timeout: 10 * time.Second,
+		SealToken: pagetoken.Secret("s").Seal, OpenToken: pagetoken.Secret("s").Open,
 	}
 }
 
@@ -119,7 +121,7 @@ func TestInvalidRanges(t *testing.T) {
 
 func TestFailedScanResumesBehindItsEmptyPages(t *testing.T) {
 	end := &coord.Cursor{Order: coord.ByName, Position: coord.Position{Keyspace: "t", Key: "dead"}}
-	l := &Lister{Closed: func() error { return nil }, Limiter: limit.New(limit.Options{}), Timeout: time.Minute}
+	l := new(tenant).lister()
 	l.List = func(_ context.Context, r coord.KeysRequest) (coord.KeysPage, error) {
 		if r.After == nil {
 			return coord.KeysPage{Next: end}, nil
@@ -132,7 +134,7 @@ func TestFailedScanResumesBehindItsEmptyPages(t *testing.T) {
 		r.Token = next
 		return nil
 	})
-	resumed, _ := r.Check()
+	resumed, _ := l.check(r.Range)
 	if !errors.Is(err, limit.ErrRate) || resumed.After == nil || *resumed.After != *end {
 		t.Errorf("the scan fails with %v, and resumes after %v", err, resumed.After)
 	}

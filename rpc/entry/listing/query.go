@@ -58,6 +58,10 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 	if err != nil {
 		return Matches{}, err
 	}
+	request.After, err = l.cursorOf(q)
+	if err != nil {
+		return Matches{}, err
+	}
 	request.MaxBytes = maxBytes
 	request.Scheduler = l.Limiter
 
@@ -82,7 +86,8 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 		return Matches{}, err
 	}
 
-	m := Matches{NextToken: pagetoken.ForQuery(page.Next), Count: page.Count, Groups: page.Groups}
+	m := Matches{Count: page.Count, Groups: page.Groups}
+	m.NextToken = l.SealToken(q.Tenant, pagetoken.ForQuery(page.Next))
 	m.Visited = page.Cost.Visited
 	m.KeysPage = coord.KeysPage{
 		Ordered: true, Keys: page.Keys, Values: page.Values, Metadata: page.Metadata,
@@ -113,6 +118,14 @@ func (q *Query) check(maxKeys int) (request coord.QueryRequest, err error) {
 		Tenant: q.Tenant, Prefix: q.Prefix, Where: q.Where, OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
 		Count: q.Count, GroupBy: q.GroupBy, Values: q.Values, Limit: min(cmp.Or(int(q.Limit), usual), maxKeys),
 	}
-	request.After, err = pagetoken.ParseQuery(q.Token)
-	return request, err
+	return request, nil
+}
+
+// cursorOf returns where the token of a query continues, or nil on the first page.
+func (l *Lister) cursorOf(q *Query) (*coord.QueryCursor, error) {
+	token, err := l.OpenToken(q.Tenant, q.Token)
+	if err != nil {
+		return nil, err
+	}
+	return pagetoken.ParseQuery(token)
 }

@@ -32,6 +32,7 @@ const (
 	tokenExport = 'V' // The payload is the keyspace's length, the keyspace, and a page token of a key listing.
 	tokenQuery  = 'Q' // The payload is the fields of a coord.QueryCursor.
 	tokenUnique = 'U' // The payload is a coord.UniqueCursor as JSON.
+	tokenSealed = 'S' // The payload is a nonce, and a token of another kind, padded and encrypted (see Secret).
 )
 
 const (

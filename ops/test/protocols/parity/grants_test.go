@@ -234,7 +234,8 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 			})
 			must.Succeed(s.t, err)
 			listed = append(listed, page.Keys...)
-			after, err = pagetoken.ParseKeys(request, page.NextPageToken)
+			opened := must.Value(s.gate.OpenPageToken(cluster.Tenant, page.NextPageToken))(s.t)
+			after, err = pagetoken.ParseKeys(request, opened)
 			must.Succeed(s.t, err)
 			reveals := func(key string) bool {
 				return after != nil && (after.Key == key || after.Token == plainToken(cluster.Tenant, key))

@@ -240,6 +240,7 @@ func TestQueryWaitsForLargeTransactionsInsteadOfReadingTheirKeys(t *testing.T) {
 	}
 }
 
+// Tokens are not sealed until an upgrade is finished.
 func TestCursorOfAFullPageShowsNoOtherDocument(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		const each = 6
@@ -257,7 +258,8 @@ func TestCursorOfAFullPageShowsNoOtherDocument(t *testing.T) {
 				page, _ := query(`{"public":true}`, fields)
 				found += len(page.Keys)
 				token = page.Next
-				raw := must.Value(base64.RawURLEncoding.DecodeString(token))(s.t)
+				opened := must.Value(s.gate.OpenPageToken(cluster.Tenant, token))(s.t)
+				raw := must.Value(base64.RawURLEncoding.DecodeString(opened))(s.t)
 				if strings.Contains(string(raw), "hidden") {
 					t.Errorf("with %s, the cursor after %q is %q", order, page.Keys, raw)
 				}

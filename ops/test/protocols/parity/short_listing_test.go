@@ -70,7 +70,10 @@ func samePage(a, b listedPage) bool {
 	sameMetadata := slices.EqualFunc(a.Metadata, b.Metadata, sameVersion)
 	a.Metadata = nil
 	b.Metadata = nil
-	return sameMetadata && reflect.DeepEqual(a, b)
+	// A sealed token differs each time, and the following pages show where it continues.
+	sameEnd := (a.Next == "") == (b.Next == "")
+	a.Next = b.Next
+	return sameMetadata && sameEnd && reflect.DeepEqual(a, b)
 }
 
 func TestShortListingLiesWithinOneGrant(t *testing.T) {
