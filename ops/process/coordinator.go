@@ -38,6 +38,7 @@ type coordinator struct {
 	configured    *config.Config // configured is the configuration as loaded.
 	cfg           *config.Config // cfg is the loaded configuration, plus the temporary data directory of dev mode.
 	dev, inMemory bool
+	temporary     bool // temporary is set if the data directory is deleted when the process ends.
 	// These are the listen addresses for gRPC, and for health checks, metrics and the console.
 	clients, operators net.Addr
 	addresses          Addresses
@@ -263,6 +264,7 @@ func (c *coordinator) makeDataDir() error {
 	}
 	c.onClose("temporary data directory", func() error { return os.RemoveAll(dir) })
 	c.cfg = c.cfg.InDataDir(dir)
+	c.temporary = true
 	return nil
 }
 

@@ -30,10 +30,11 @@ func (c *coordinator) openEmbedded(k *core) error {
 	for _, id := range ids {
 		present[id] = pebble.HasNode(filepath.Join(k.cfg.DataDir, id))
 	}
+	syncs := !c.temporary && !c.inMemory // Only data that is kept is worth the wait for the disk.
 	for _, id := range ids {
 		o := pebble.NodeOptions{
 			ID: id, Version: Version(), Dir: filepath.Join(k.cfg.DataDir, id),
-			Sync: !c.dev, InMemory: c.inMemory, Wall: k.wall,
+			Sync: syncs, InMemory: c.inMemory, Wall: k.wall,
 			MaxOpenFiles: min(maxTables, c.descriptors.Tables/len(ids)),
 			Warn:         func(message string) { c.log.Warn(message, "node_id", id) },
 		}
@@ -57,9 +58,8 @@ func (c *coordinator) openEmbedded(k *core) error {
 			k.nodes[id] = k.faults.Replica(id, borrowed{node})
 		}
 	}
-	if len(ids) > 0 && c.dev && !c.inMemory {
-		c.log.Info("embedded storage nodes do not sync: acknowledged writes survive a crash of this process, " +
-			"but not of the machine")
+	if len(ids) > 0 && !syncs && !c.inMemory {
+		c.log.Info("embedded storage nodes do not sync, because their directory is temporary; -data DIR keeps the data")
 	}
 	return nil
 }

@@ -170,6 +170,20 @@ func TestOneDataDirectoryOneProcess(t *testing.T) {
 	}
 }
 
+func TestDevSyncsTheDataThatItKeeps(t *testing.T) {
+	t.Parallel()
+	const notice = "do not sync"
+	kept := harness.StartDev(t, "-data", t.TempDir())
+	temporary := harness.StartDev(t)
+	for _, dev := range []*harness.Process{kept, temporary} {
+		dev.Cmd.Process.Signal(syscall.SIGTERM)
+		<-dev.Done
+	}
+	if strings.Contains(kept.Output(), notice) || !strings.Contains(temporary.Output(), notice) {
+		t.Errorf("with -data:\n%s\nwithout:\n%s", kept.Output(), temporary.Output())
+	}
+}
+
 // A second signal ends a process that is still draining.
 func TestSecondSignalEndsAtOnce(t *testing.T) {
 	t.Parallel()
