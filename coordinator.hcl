@@ -218,7 +218,7 @@ idempotency "redis" {
 # Connections to storage nodes.
 storage {
   # Number of storage nodes inside this process, 0 to 64. They are named storage-1,
-  # storage-2 and so on. Default with -dev: 3, which then do not sync their writes.
+  # storage-2 and so on. Default with -dev: 3.
   # Only one process of a cluster can have them. For a node in each, see storage_node.
   embedded = 0
 
@@ -331,6 +331,7 @@ cache {
 #       algorithm = "EdDSA"
 #       file      = "/etc/pairdb/jwt-2026-01.pem"
 #     }
+#     # With issuer, these keys count as a provider's, and follow the rules of jwks_url.
 #     jwks_file = "/etc/pairdb/jwks.json"
 #
 #     # The key set of an identity provider; needs issuer and audience. It is fetched every
@@ -350,7 +351,7 @@ cache {
 #
 #     # The claims with the caller's tenants, roles and grants. Each is a list of strings;
 #     # the first two may be one string. The tenant "*" stands for all tenants.
-#     # Default: these names for key and jwks_file. For jwks_url, a claim is ignored
+#     # Default: these names for your own keys. For a provider's, a claim is ignored
 #     # unless it is named here.
 #     tenant_claim = "tenant_id"
 #     roles_claim  = "roles"

@@ -136,7 +136,7 @@ func (g *credentialCommands) certsCommand() *cli.Command {
 Copy that directory to the host. The first call creates the authority, whose
 keys sign certificates and tokens. Keep the authority off the hosts.
 
-  coordinator certs -authority authority 10.0.0.1 b.example.net,10.0.0.2
+  coordinator certs -authority authority -role host 10.0.0.1 b.example,10.0.0.2
 
 A later call adds or renews the given hosts, and changes no others. A renewed
 certificate keeps its role, names and key. Processes reload it by themselves.`,
@@ -147,7 +147,7 @@ certificate keeps its role, names and key. Processes reload it by themselves.`,
 			},
 			&cli.StringFlag{
 				Name: "role", Destination: &g.role,
-				Usage: "`ROLE` of new certificates: host (the default) is coordinator and storage node; " +
+				Usage: "`ROLE`, which a new certificate needs: host is coordinator and storage node; " +
 					"storage is only a node; client is an application, without access to nodes",
 			},
 			&cli.DurationFlag{
@@ -193,6 +193,10 @@ func (g *credentialCommands) issue(hosts []string) error {
 	}
 	for _, host := range hosts {
 		c, err := authority.Issue(g.target, strings.Split(host, ","), g.role, g.ttl)
+		if errors.Is(err, certs.ErrNoRole) {
+			return wrongUsage("%v; add -role host for a coordinator, -role storage for a separate storage node, "+
+				"or -role client for an application", err)
+		}
 		if err != nil {
 			return err
 		}

@@ -157,7 +157,9 @@ func TestCredentials(t *testing.T) {
 	}
 	expect(ExitFailed, "only for a new cluster run: coordinator certs -authority ca",
 		"token -authority ca -subject ada -role admin")
-	expect(ExitDone, "created an authority in ca", "certs -authority ca a b,10.0.0.2")
+	expect(ExitDone, "created an authority in ca", "certs -authority ca")
+	expect(ExitUsage, "add -role host", "certs -authority ca a")
+	expect(ExitDone, "created hosts/a/host.pem", "certs -authority ca -role host a b,10.0.0.2")
 	expect(ExitDone, "renewed hosts/b/host.pem", "certs -authority ca b")
 	expect(ExitDone, "created apps/shop/client.pem", "certs -authority ca -out apps -role client shop")
 	for _, flags := range []string{

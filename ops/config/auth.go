@@ -52,19 +52,30 @@ func decodeIssuer(b *block) Issuer {
 	decodeKeys(b, &i.Options)
 	decodeSubjects(b, &i.Options)
 
-	if i.JWKSURL != "" && (i.Issuer == "" || i.Audience == "") {
-		b.report(b.at, "Missing issuer or audience",
-			"jwks_url needs issuer and audience, because the provider also signs tokens for other services.")
-	}
-	if i.JWKSURL != "" && len(i.Subjects) == 0 && i.Claims == (auth.ClaimNames{}) {
-		b.report(b.at, "Missing subject or claim",
-			`The tokens of jwks_url would permit nothing. Add a block subject "SUB" { ... }, `+
-				"or name the claims that you trust in tenant_claim, roles_claim or grants_claim.")
+	switch {
+	case i.JWKSURL != "":
+		checkProvider(b, &i, "jwks_url")
+	case i.JWKSFile != "" && i.Issuer != "":
+		checkProvider(b, &i, "a provider's jwks_file")
 	}
 	if i.JWKSCAFile != "" && b.attr("jwks_url") == nil {
 		b.report(b.at, "Missing jwks_url", "jwks_ca_file has no effect without jwks_url.")
 	}
 	return i
+}
+
+// checkProvider reports what a block lacks whose setting, which keys names, has the keys of an identity provider.
+func checkProvider(b *block, i *Issuer, keys string) {
+	if i.Issuer == "" || i.Audience == "" {
+		b.report(b.at, "Missing issuer or audience",
+			"A block with "+keys+" needs issuer and audience, "+
+				"because the provider also signs tokens for other services.")
+	}
+	if len(i.Subjects) == 0 && i.Claims == (auth.ClaimNames{}) {
+		b.report(b.at, "Missing subject or claim",
+			"The tokens of "+keys+` would permit nothing. Add a block subject "SUB" { ... }, `+
+				"or name the claims that you trust in tenant_claim, roles_claim or grants_claim.")
+	}
 }
 
 func decodeKeys(b *block, o *auth.Options) {

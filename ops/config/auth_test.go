@@ -38,6 +38,8 @@ func TestMistakesWithAnIdentityProvider(t *testing.T) {
 		{file + `subject "a" { grants = ["shop"] }`, "Invalid grants"},
 		{file + monitor + monitor, "Duplicate subject"},
 		{provider, "Missing subject or claim"},
+		{file + monitor + `issuer = "a"`, "needs issuer and audience"},
+		{file + "issuer = \"a\"\naudience = \"a\"", "Missing subject or claim"},
 		{provider + file, "Missing subject or claim"},
 		{provider + monitor + nextBlock + provider + monitor, "Duplicate issuer"},
 		{file + nextBlock + file, "Duplicate issuer"},

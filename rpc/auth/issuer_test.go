@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"os"
@@ -93,16 +94,30 @@ func TestLocalKeysBesideAProviderKeepTheirDefaults(t *testing.T) {
 	o := provider(t, issuer)
 	o.Claims.Roles = "groups"
 	o.Keys = keyFile(t, "EdDSA")
-	o.JWKSFile = writeSet(t, webKey("ES256"))
 	v := trusting(t, o)
 
 	own := expect(t, v, signedWith(t, "EdDSA", "iss", nil, "aud", nil, "roles", "admin"), nil)
 	if !own.Has(AdminRole) || own.Issuer != "" {
 		t.Errorf("a token without an issuer has the roles %v, and the issuer %q", own.roles, own.Issuer)
 	}
-	issued := expect(t, v, signedWith(t, "ES256", "roles", "admin"), nil)
+	issued := expect(t, v, signedWith(t, "EdDSA", "roles", "admin"), nil)
 	if issued.Has(AdminRole) || !issued.May("acme") {
 		t.Errorf("a token of the issuer has %+v", issued.Rights)
+	}
+}
+
+func TestKeySetFileOfAnIssuerGivesOnlyNamedClaims(t *testing.T) {
+	o := Options{Issuer: issuer, JWKSFile: writeSet(t, webKey("ES256")), Claims: ClaimNames{Roles: "ours"}}
+	token := signedWith(t, "ES256", "roles", "admin", "ours", StorageRole)
+	if p := expect(t, trusting(t, o), token, nil); p.Has(AdminRole) || p.May("acme") || !p.Has(StorageRole) {
+		t.Errorf("the token has %+v", p.Rights)
+	}
+}
+
+func TestKeySetFileWithoutAnIssuerGivesTheUsualClaims(t *testing.T) {
+	v := trusting(t, Options{JWKSFile: writeSet(t, webKey("ES256"))})
+	if p := expect(t, v, signedWith(t, "ES256", "roles", "admin"), nil); !p.Has(AdminRole) || !p.May("acme") {
+		t.Errorf("the token has %+v", p.Rights)
 	}
 }
 
@@ -159,6 +174,7 @@ func TestAMissingKeySetConcernsOnlyItsProvider(t *testing.T) {
 
 func TestRightsEndWhenOnlyTheProviderStillHasTheKey(t *testing.T) {
 	o := provider(t, issuer)
+	o.Keys = keyFile(t, "EdDSA")
 	o.JWKSFile = writeSet(t, webKey("EdDSA"))
 	v := trusting(t, o)
 	token := signedWith(t, "EdDSA", "roles", "admin")
@@ -166,7 +182,7 @@ func TestRightsEndWhenOnlyTheProviderStillHasTheKey(t *testing.T) {
 	publish(t, v, issuer, webKey("EdDSA"))
 	must.Succeed(t, v.StillValid(admin, token))
 
-	must.Succeed(t, os.Rename(writeSet(t), o.JWKSFile))
+	writeKey(t, o.Keys[0].File, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	must.Succeed(t, v.Reload())
 	if v.StillValid(admin, token) == nil || expect(t, v, token, nil).Has(AdminRole) {
 		t.Error("the token still has its role")

@@ -162,7 +162,7 @@ tls:
   # cert-manager creates the Secrets below. With false you create them, each with ca.crt,
   # tls.crt and tls.key. For the release pairdb in the namespace pairdb (with combined, the
   # Secret of storage takes a host's certificate: leave out -role, and copy host.pem):
-  #   coordinator certs -authority authority pairdb-coordinator,pairdb-coordinator.pairdb.svc
+  #   coordinator certs -authority authority -role host pairdb-coordinator,pairdb-coordinator.pairdb.svc
   #   coordinator certs -authority authority -role storage 'pairdb-storage,*.pairdb-storage.pairdb.svc'
   #   secret() {
   #     kubectl create secret generic pairdb-$1-tls --from-file=ca.crt=authority/ca.pem \

@@ -116,16 +116,19 @@ func validateNames(names []string) error {
 	return nil
 }
 
+// ErrNoRole means that Issue was given no role, and has found no certificate to renew.
+var ErrNoRole = errors.New("a new certificate needs a role")
+
 // Issue writes the files of one holder to the directory out/names[0]: a certificate that lasts ttl, its key, and the
 // authority's public files. An existing certificate is renewed. It keeps its role, its names and its key, so a
-// process never finds a certificate and a key that do not match. The default role of a new certificate is HostRole.
+// process never finds a certificate and a key that do not match. Only a new certificate needs a role.
 func (a *Authority) Issue(out string, names []string, role string, ttl time.Duration) (Issued, error) {
 	if err := validateNames(names); err != nil {
 		return Issued{}, err
 	}
 	holder := names[0]
 	dir := filepath.Join(out, names[0])
-	issued := Issued{Dir: dir, Role: cmp.Or(role, HostRole)}
+	issued := Issued{Dir: dir, Role: role}
 	for _, held := range []string{HostRole, StorageRole, ClientRole} {
 		if !exists(filepath.Join(dir, held+".pem")) {
 			continue
@@ -140,6 +143,10 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 		issued.Role = held
 		issued.Renewed = true
 		names = slices.Concat(names, namesOf(old.Leaf))
+	}
+	if issued.Role == "" {
+		// A default would give an application a host's certificate, which opens all storage nodes.
+		return issued, fmt.Errorf("%s has no certificate to renew, and %w", dir, ErrNoRole)
 	}
 	usage := []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}
 	public := []string{caFile}

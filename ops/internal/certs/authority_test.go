@@ -64,7 +64,7 @@ func leaf(t *testing.T, f Files) *x509.Certificate {
 
 func TestHostsGetNoKeyOfTheAuthority(t *testing.T) {
 	s := newSite(t)
-	s.issue("a", "")
+	s.issue("a", HostRole)
 	s.issue("app", ClientRole)
 	const dir, secret, public = "drwx------", "-rw-------", "-rw-r--r--"
 	want := map[string]string{
@@ -90,7 +90,7 @@ func TestHostsGetNoKeyOfTheAuthority(t *testing.T) {
 
 func TestOnlyHostsReachStorageNodes(t *testing.T) {
 	s := newSite(t)
-	first := s.issue("a", "")
+	first := s.issue("a", HostRole)
 	coordinator := echo(t, must.Value(NewServer(first))(t))
 	first.Names = []string{CoordinatorName}
 	node := echo(t, must.Value(NewServer(first))(t))
@@ -101,7 +101,7 @@ func TestOnlyHostsReachStorageNodes(t *testing.T) {
 		may   bool
 	}{
 		"the same host":                    {first, true},
-		"a host that was added":            {s.issue("b", ""), true},
+		"a host that was added":            {s.issue("b", HostRole), true},
 		"a storage node":                   {s.issue("c", StorageRole), false},
 		"an application named coordinator": {application, false},
 		"an application after its renewal": {s.issue("app", ""), false},
@@ -122,8 +122,8 @@ func TestOnlyHostsReachStorageNodes(t *testing.T) {
 
 func TestRenewalReplacesOneFile(t *testing.T) {
 	s := newSite(t)
-	a := s.issue("a,10.0.0.1,a.example.net", "")
-	s.issue("b", "")
+	a := s.issue("a,10.0.0.1,a.example.net", HostRole)
+	s.issue("b", HostRole)
 	server := must.Value(NewServer(a))(t)
 	before := s.files()
 	if c := must.Value(s.try("a,alias", "", 2*Year))(t); !c.Renewed {
@@ -149,7 +149,7 @@ func TestMistakesChangeNothing(t *testing.T) {
 	other := newSite(t)
 	s.issue("app", ClientRole)
 	s.issue("node", StorageRole)
-	other.issue("b", "")
+	other.issue("b", HostRole)
 	trial := filepath.Join(s.root, "trial")
 	must.Value(WriteDev(trial, nil))(t)
 	before := s.files()
@@ -193,7 +193,7 @@ func TestConcurrentCallsShareOneAuthority(t *testing.T) {
 func TestAuthorityExpires(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		s := newSite(t)
-		s.issue("a", "")
+		s.issue("a", HostRole)
 		time.Sleep(10*Year - time.Hour)
 		old := leaf(t, s.issue("a", ""))
 		if time.Until(old.NotAfter) > time.Hour {

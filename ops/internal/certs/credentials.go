@@ -169,7 +169,7 @@ func (f Files) checkBothRoles(leaf *x509.Certificate) error {
 		return nil
 	}
 	return fmt.Errorf("with -storage-node, %s must be a server certificate for %q and a client certificate for %q, "+
-		"like host.pem of: coordinator certs -authority DIR %[2]s", f.Cert, f.NodeHost, CoordinatorName)
+		"like host.pem of: coordinator certs -authority DIR -role host %[2]s", f.Cert, f.NodeHost, CoordinatorName)
 }
 
 // checkNames fails unless the client's certificate is valid for one of the given names.

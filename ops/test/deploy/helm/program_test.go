@@ -115,7 +115,7 @@ func (r *running) createSecrets(shape, password string) {
 	if shape == combined {
 		role = "host"
 	}
-	issue("certs", "-out", dir, "db-coordinator")
+	issue("certs", "-out", dir, "-role", "host", "db-coordinator")
 	issue("certs", "-out", dir, "-role", role, "db-storage,*.db-storage."+r.name+".svc")
 	for name, file := range map[string]string{
 		"server": "db-coordinator/host", "coordinator": "db-coordinator/host", "storage": "db-storage/" + role,

@@ -137,7 +137,7 @@ func TestUnitRestartsWhileItsPortIsInUse(t *testing.T) {
 
 func TestBackupUnitWritesToADirectory(t *testing.T) {
 	server := newMachine(t)
-	shell(t, server.root, "coordinator certs -authority authority a")
+	shell(t, server.root, "coordinator certs -authority authority -role host a")
 	server.write("/hosts/a/tls.hcl", `server {
 		tls {
 			cert_file = "host.pem"

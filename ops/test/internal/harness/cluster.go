@@ -80,7 +80,8 @@ func StartCluster(t *testing.T, shape Shape) *Cluster {
 func NewCluster(t *testing.T, shape Shape) *Cluster {
 	t.Helper()
 	c := &Cluster{Endpoint: Endpoint{T: t}, Stores: StartStores(t, shape), shape: shape, dir: t.TempDir()}
-	if _, stderr, code := RunCommand(t, nil, "certs", "-authority", c.authority(), "-out", c.dir, "host"); code != 0 {
+	issue := []string{"certs", "-authority", c.authority(), "-out", c.dir, "-role", "host", "host"}
+	if _, stderr, code := RunCommand(t, nil, issue...); code != 0 {
 		t.Fatal(stderr)
 	}
 	c.setCredentials()
