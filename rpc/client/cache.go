@@ -247,7 +247,7 @@ func (c *Cache) wrote(key, version string) {
 func (c *Cache) deletedRange(r Range) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if strings.HasPrefix(r.Prefix, c.opts.Prefix) || strings.HasPrefix(c.opts.Prefix, r.Prefix) {
+	if strings.HasPrefix(r.prefix(), c.opts.Prefix) || strings.HasPrefix(c.opts.Prefix, r.prefix()) {
 		c.staleAt = time.Now()
 	}
 }

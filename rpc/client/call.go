@@ -93,9 +93,6 @@ func (c *call) mutates() bool { return c.kind != coordinatorpb.PipelineOperation
 // check returns an error if the coordinator would certainly reject the operation. Such an operation is not
 // sent: a message that is too large for gRPC would end the stream, and leave the operation in doubt.
 func (c *call) check() *Error {
-	if c.ttl < 0 { // A negative TTL is rejected, because rounding could turn it into 0, which means no expiry.
-		return invalid(true, fmt.Sprintf("TTL is %v, want at least 0", c.ttl))
-	}
 	mostKey := coord.MaxKeyBytes
 	if len(c.key) > mostKey && strings.IndexByte(c.key, keyname.ReservedByte) >= 0 {
 		mostKey = keyname.MaxBytes

@@ -146,8 +146,8 @@ type WriteRequest struct {
 	Value  []byte // Value must not be changed before Write returns.
 	Delete bool
 
-	// TTL is how long the value exists, rounded up to seconds. With 0, the value never expires.
-	TTL time.Duration
+	// TTL is how long the value exists, rounded up to seconds. If TTL is left out or Forever, the value never expires.
+	TTL Optional[time.Duration]
 	// KeepTTL gives the new value the expiry time of the old value.
 	KeepTTL bool
 	// ExpiresAt is when the value expires, with millisecond precision, instead of TTL. TTL
@@ -157,9 +157,9 @@ type WriteRequest struct {
 	// write fails with ErrConditionNotMet, and Error.Current is the current value.
 	IfAbsent  bool
 	IfPresent bool
-	// IfVersion requires a version that a read or write has returned. An empty IfVersion is no condition.
-	// A failed read returns an empty version, so check the read's error, or use PutIf or DeleteIf.
-	IfVersion string
+	// IfVersion requires a version that a read or write has returned. The empty version, which a read of an absent key
+	// returns, causes ErrInvalidRequest, unless IfAbsent or IfPresent is set.
+	IfVersion Optional[string]
 	// Update, if set, computes the new value from the current value, as in Client.Update.
 	// Value, Delete and the conditions must not be set together with Update.
 	Update func(old []byte) (new []byte, err error)
@@ -199,6 +199,10 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 	if invalid != nil {
 		return WriteResult{}, invalid
 	}
+	ttl, refusal := lifetimeOf(req.TTL)
+	if refusal != nil {
+		return WriteResult{}, refusal
+	}
 	if req.Update != nil {
 		return c.update(ctx, req)
 	}
@@ -215,7 +219,7 @@ func (c *Client) Write(ctx context.Context, req WriteRequest) (WriteResult, erro
 	}
 	call.idempotencyKey = req.IdempotencyKey
 	call.full = true
-	call.ttl = req.TTL
+	call.ttl = ttl
 	call.keepTTL = req.KeepTTL
 	call.condition = condition
 	call.raw = req.Raw

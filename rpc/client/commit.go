@@ -30,31 +30,38 @@ type TransactRequest struct {
 }
 
 // Comparison tests a key, a range or a lease before a transaction's steps run. The functions named If... create one.
-type Comparison struct{ message *coordinatorpb.Comparison }
+type Comparison struct {
+	message *coordinatorpb.Comparison
+	refusal *Error // refusal says why the comparison's range is invalid, or is nil.
+}
 
 // IfAbsent holds if the key has no value.
 func IfAbsent(key string) Comparison {
-	return Comparison{&coordinatorpb.Comparison{Key: key, Test: &coordinatorpb.Comparison_Absent{Absent: true}}}
+	test := &coordinatorpb.Comparison_Absent{Absent: true}
+	return Comparison{message: &coordinatorpb.Comparison{Key: key, Test: test}}
 }
 
 // IfPresent holds if the key has a value.
 func IfPresent(key string) Comparison {
-	return Comparison{&coordinatorpb.Comparison{Key: key, Test: &coordinatorpb.Comparison_Present{Present: true}}}
+	test := &coordinatorpb.Comparison_Present{Present: true}
+	return Comparison{message: &coordinatorpb.Comparison{Key: key, Test: test}}
 }
 
 // IfVersion holds if the key has a value with a version that a read or write has returned.
 func IfVersion(key, version string) Comparison {
-	return Comparison{&coordinatorpb.Comparison{Key: key, Test: &coordinatorpb.Comparison_Version{Version: version}}}
+	test := &coordinatorpb.Comparison_Version{Version: version}
+	return Comparison{message: &coordinatorpb.Comparison{Key: key, Test: test}}
 }
 
 // IfValue holds if the key has this value.
 func IfValue(key string, value []byte) Comparison {
-	return Comparison{&coordinatorpb.Comparison{Key: key, Test: &coordinatorpb.Comparison_Value{Value: value}}}
+	test := &coordinatorpb.Comparison_Value{Value: value}
+	return Comparison{message: &coordinatorpb.Comparison{Key: key, Test: test}}
 }
 
 // IfLease holds if the lease still has this fencing token: the lease was neither released nor given to another holder.
 func IfLease(name string, token int64) Comparison {
-	return Comparison{&coordinatorpb.Comparison{Lease: name, FencingToken: token}}
+	return Comparison{message: &coordinatorpb.Comparison{Lease: name, FencingToken: token}}
 }
 
 // StepKind says what one operation of a transaction (a Step) does.
@@ -77,7 +84,7 @@ const (
 type Step struct {
 	Kind StepKind
 	Key  string
-	TTL  time.Duration // TTL applies to StepWrite and StepIncrement.
+	TTL  Optional[time.Duration] // TTL applies to StepWrite and StepIncrement.
 
 	// Value, KeepTTL and ExpiresAt apply to StepWrite.
 	Value     []byte
@@ -96,7 +103,6 @@ type Step struct {
 	encodedPatch     string // encodedPatch replaces them in a step of a Tx.
 
 	// Range replaces Key in StepReadRange, and in StepDeleteRange, which needs a Prefix, a Start or an End.
-	// With a Limit of 0, StepDeleteRange deletes the whole range.
 	Range  Range
 	Values bool // Values asks StepReadRange for the values.
 }
@@ -107,7 +113,7 @@ func (s Step) writes() bool { return s.Kind != StepRead && s.Kind != StepReadRan
 // The stream never omits the response of a transaction, so a large one would delay the other calls.
 func (s Step) mayReturnMuch() bool {
 	if s.Kind == StepReadRange {
-		return s.Values || s.Range.Limit == 0 || s.Range.Limit > stream.PageKeys
+		return s.Values || s.Range.Limit == nil || s.Range.limit() > stream.PageKeys
 	}
 	return s.Kind == StepRead
 }
@@ -255,14 +261,21 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			return "", invalid(true,
 				fmt.Sprintf("Compare[%d] is empty, want a result of IfAbsent, IfEmpty, IfLease or the like", i))
 		}
+		if c.refusal != nil {
+			return "", c.refusal.within("Compare", i)
+		}
 		m.Compare = append(m.Compare, c.message)
 		key = c.message.Key
 	}
 	messages := func(name string, steps []Step) (all []*coordinatorpb.Step) {
 		for i, s := range steps {
+			ttl, badTTL := lifetimeOf(s.TTL)
+			if refusal := cmp.Or(badTTL, s.Range.check(s.Kind == StepDeleteRange)); refusal != nil {
+				failed = refusal.within(name, i)
+			}
 			step := &coordinatorpb.Step{
 				Kind: coordinatorpb.Step_Kind(s.Kind), Key: s.Key, Value: s.Value,
-				TtlSeconds: seconds(s.TTL), KeepTtl: s.KeepTTL,
+				TtlSeconds: seconds(ttl), KeepTtl: s.KeepTTL,
 				Delta: s.Delta, Min: s.Min, Max: s.Max, Initial: s.Initial, IncludeValues: s.Values,
 			}
 			if s.Kind == StepReadRange || s.Kind == StepDeleteRange || s.Range != (Range{}) {
@@ -271,9 +284,9 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 			if !s.ExpiresAt.IsZero() {
 				step.ExpiresAtMs = s.ExpiresAt.UnixMilli()
 			}
-			if s.TTL < 0 || (!s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0) {
-				// The coordinator could mistake a negative TTL, or an expiry up to 1970, for "never expires".
-				failed = invalid(true, fmt.Sprintf("%s[%d] has a negative TTL, or expires before 1970", name, i))
+			if !s.ExpiresAt.IsZero() && step.ExpiresAtMs <= 0 {
+				// The coordinator could mistake an expiry up to 1970 for "never expires".
+				failed = invalid(true, fmt.Sprintf("%s[%d] expires before 1970", name, i))
 			}
 			patch, malformed := s.encodePatch()
 			step.Patch = patch
@@ -291,6 +304,11 @@ func (r *TransactRequest) fill(m *coordinatorpb.TransactRequest) (key string, fa
 				size, coord.MaxValueBytes, coord.MaxChangedBytes))
 	}
 	return key, failed
+}
+
+// within returns the refusal of a transaction, given that of an element of one of its lists.
+func (e *Error) within(list string, index int) *Error {
+	return invalid(true, fmt.Sprintf("%s[%d]: %s", list, index, e.Message))
 }
 
 // firstKeys returns up to maxFollowedOfCall distinct keys of a valid transaction.

@@ -22,9 +22,6 @@ func (c *Client) Create(ctx context.Context, key string, value []byte) (version 
 // Otherwise PutIf fails with ErrConditionNotMet. The empty version, which a read of an absent key returns,
 // causes ErrInvalidRequest: use Create instead.
 func (c *Client) PutIf(ctx context.Context, key string, value []byte, version string) (newVersion string, err error) {
-	if version == "" {
-		return "", invalid(true, emptyVersion)
-	}
 	result, err := c.Write(ctx, WriteRequest{Key: key, Value: value, IfVersion: version})
 	return result.Version, err
 }
@@ -32,14 +29,9 @@ func (c *Client) PutIf(ctx context.Context, key string, value []byte, version st
 // DeleteIf deletes a key if the value still has the given version. Otherwise DeleteIf fails with
 // ErrConditionNotMet. The empty version causes ErrInvalidRequest.
 func (c *Client) DeleteIf(ctx context.Context, key, version string) error {
-	if version == "" {
-		return invalid(true, emptyVersion)
-	}
 	_, err := c.Write(ctx, WriteRequest{Key: key, Delete: true, IfVersion: version})
 	return err
 }
-
-const emptyVersion = "version is empty, want one that a read or write has returned"
 
 // Update replaces the value of a key with the result of change. If another client changes the key in the
 // meantime, Update calls change again with the newer value, so no change is lost. A nil old or new value stands
@@ -111,6 +103,9 @@ func (c *Client) update(ctx context.Context, req WriteRequest) (WriteResult, err
 
 // condition validates the request, and returns the request's condition, or nil for an unconditional write.
 func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
+	if refusal := checkType[string]("IfVersion", r.IfVersion); refusal != nil {
+		return nil, refusal
+	}
 	var all []*coordinatorpb.Condition
 	if r.IfAbsent {
 		all = append(all, &coordinatorpb.Condition{Test: &coordinatorpb.Condition_Absent{Absent: true}})
@@ -118,10 +113,12 @@ func (r *WriteRequest) condition() (*coordinatorpb.Condition, error) {
 	if r.IfPresent {
 		all = append(all, &coordinatorpb.Condition{Test: &coordinatorpb.Condition_Present{Present: true}})
 	}
-	if r.IfVersion != "" {
-		all = append(all, &coordinatorpb.Condition{Test: &coordinatorpb.Condition_Version{Version: r.IfVersion}})
+	if version := valueOf[string](r.IfVersion); version != "" {
+		all = append(all, &coordinatorpb.Condition{Test: &coordinatorpb.Condition_Version{Version: version}})
 	}
 	switch {
+	case len(all) == 0 && r.IfVersion != nil:
+		return nil, invalid(true, "version is empty, want one that a read or write has returned")
 	case len(all) > 1:
 		return nil, invalid(true, "more than one of IfAbsent, IfPresent and IfVersion is set")
 	case r.Update != nil && (len(all) > 0 || r.Value != nil || r.Delete):
@@ -145,8 +142,9 @@ type IncrementRequest struct {
 	// ErrOutOfBounds, and the key does not change.
 	Min, Max *int64
 	Initial  int64 // Initial is the number that an absent key starts from.
-	// TTL counts from the increment that creates the key, and is rounded up to seconds. With 0, the key never expires.
-	TTL    time.Duration
+	// TTL counts from the increment that creates the key, and is rounded up to seconds. If TTL is left out or Forever,
+	// the key never expires.
+	TTL    Optional[time.Duration]
 	Tenant string // Tenant defaults to Options.Tenant.
 	// IdempotencyKey ensures that the increment takes effect at most once, as in WriteRequest.
 	IdempotencyKey string
@@ -156,9 +154,13 @@ type IncrementRequest struct {
 // Increment tries again only with an idempotency key.
 // With an automatic key, the increment runs as a transaction, whose outcome is certain even on a busy key.
 func (c *Client) Increment(ctx context.Context, req IncrementRequest) (int64, error) {
+	ttl, refusal := lifetimeOf(req.TTL)
+	if refusal != nil {
+		return 0, refusal
+	}
 	call := c.take(coordinatorpb.PipelineOperation_KIND_INCREMENT, cmp.Or(req.Tenant, c.opts.Tenant), req.Key, "")
 	call.increment = &req
-	call.ttl = req.TTL
+	call.ttl = ttl
 	call.idempotencyKey = req.IdempotencyKey
 	defer c.release(call)
 	if c.opts.addsKey(ctx, req.IdempotencyKey) && call.check() == nil {

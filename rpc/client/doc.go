@@ -11,9 +11,8 @@
 //
 // # Zero values
 //
-// A field that is zero or empty counts as not set, because Go cannot tell the two apart. A Limit of 0 selects all keys,
-// an empty End is no upper bound, a TTL of 0 never expires, an empty IfVersion is no condition, and an empty Tenant is
-// the default tenant. So check a computed value before the call, above all before deleting a Range.
+// A computed zero never widens a write or a deletion: the bounds of a Range, the TTL of a value and IfVersion are
+// Optional, and refuse it. Any other field that is zero or empty counts as not set.
 //
 // # Errors
 //

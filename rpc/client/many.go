@@ -62,13 +62,11 @@ func (c *Client) writeMany(ctx context.Context, keys []string, write keyOperatio
 // DeleteRange lists and deletes a range of any size, and returns the number of keys. The range needs a Prefix, a Start
 // or an End. Unlike StepDeleteRange, DeleteRange is not atomic: keys that are written meanwhile may stay.
 // After an error, more keys than counted may be gone, and another call continues the work.
-//
-// A Limit of 0 deletes the whole range, and an empty End is no upper bound. Check computed values before the call.
 func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err error) {
-	if r.Prefix == "" && r.Start == "" && r.End == "" {
-		return 0, invalid(true, "the range has all keys, want a Prefix, a Start or an End")
+	if refusal := r.check(true); refusal != nil {
+		return 0, refusal
 	}
-	list := ListRequest{Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, Limit: r.Limit}
+	list := ListRequest{Prefix: r.prefix(), Start: r.Start, End: r.end(), Reverse: r.Reverse, Limit: r.limit()}
 	for page := (keysPage{request: list, pageKeys: keysPerPage}); ; {
 		failed := page.fetch(ctx, c)
 		if failed != nil || errors.As(c.DeleteMany(ctx, page.response.Keys), &failed) {
@@ -80,7 +78,7 @@ func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err err
 			return page.listed, &whole
 		}
 		page.listed += len(page.response.Keys)
-		if page.response.NextPageToken == "" || (r.Limit > 0 && page.listed >= r.Limit) {
+		if page.response.NextPageToken == "" || (list.Limit > 0 && page.listed >= list.Limit) {
 			return page.listed, nil
 		}
 	}

@@ -28,7 +28,8 @@ import (
 //	Where{"status": Where{"in": []string{"open", "paid"}}, "placed": Where{"<": yesterday}}
 //
 // Only a Where holds operators. Any other value that encodes as an object is refused, because it may come from a
-// request. A value that encodes as null, such as a nil pointer, matches every key whose field is null or missing.
+// request. So is a value that encodes as null, such as a nil pointer. Where{"=": nil} matches every key whose field is
+// null or missing.
 type Where map[string]any
 
 // encode returns the conditions as a JSON object. An error names the field, but not the value.
@@ -46,6 +47,11 @@ func (w Where) encode() (string, *Error) {
 		if _, isWhere := condition.(Where); !isWhere && encoded[0] == '{' {
 			return "", invalid(false, fmt.Sprintf(`Where: the field %q has an object of the type %T, `+
 				`want a plain value, or operators as in client.Where{">=": 5000}`, field, condition))
+		}
+		// A request without a token would otherwise find every user who has none.
+		if string(encoded) == "null" {
+			return "", invalid(false, fmt.Sprintf(`Where: the field %q has nil, `+
+				`want a value, or client.Where{"=": nil} for a field that is null or missing`, field))
 		}
 		members[field] = encoded
 	}

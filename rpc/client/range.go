@@ -14,22 +14,45 @@ import (
 
 // Range selects keys as ListRequest does. A transaction has at most 16 ranges, with 10,000 entries.
 //
-// A Limit of 0 means no limit, and an empty End means no upper bound, also in a deletion. So if a computed Limit is 0,
-// or a computed End is empty, skip the call. Without a limit, a transaction gets all keys or an error, never a part.
+// A Limit of 0 causes ErrInvalidRequest. In a deletion, so does an empty End, and an empty Prefix unless the range has
+// both Start and End. Without a limit, a transaction gets all keys or an error, never a part.
 type Range struct {
-	Prefix     string
-	Start, End string
-	Reverse    bool
-	Limit      int
+	Prefix  Optional[string]
+	Start   string
+	End     Optional[string]
+	Reverse bool
+	Limit   Optional[int]
+}
+
+func (r Range) prefix() string { return valueOf[string](r.Prefix) }
+func (r Range) end() string    { return valueOf[string](r.End) }
+func (r Range) limit() int     { return valueOf[int](r.Limit) }
+
+// check refuses the values that would count as left out, and so select more keys than the caller has computed.
+// A read may have empty bounds, so that its first page needs no special case.
+func (r Range) check(deletes bool) *Error {
+	refusal := cmp.Or(checkType[string]("Prefix", r.Prefix), checkType[string]("End", r.End),
+		checkNotZero[int]("Limit", r.Limit, "for all keys of the range"))
+	if refusal != nil || !deletes {
+		return refusal
+	}
+	if r.prefix() == "" && r.Start == "" && r.end() == "" {
+		return invalid(true, "the range has all keys, want a Prefix, a Start or an End")
+	}
+	if r.Start != "" && r.end() != "" {
+		return nil
+	}
+	return cmp.Or(checkNotZero[string]("End", r.End, "for no upper bound"),
+		checkNotZero[string]("Prefix", r.Prefix, "for keys with any prefix"))
 }
 
 func (r Range) message() *coordinatorpb.KeyRange {
-	limit := int32(min(max(r.Limit, math.MinInt32), math.MaxInt32))
-	return &coordinatorpb.KeyRange{Prefix: r.Prefix, Start: r.Start, End: r.End, Reverse: r.Reverse, Limit: limit}
+	limit := int32(min(max(r.limit(), math.MinInt32), math.MaxInt32))
+	return &coordinatorpb.KeyRange{Prefix: r.prefix(), Start: r.Start, End: r.end(), Reverse: r.Reverse, Limit: limit}
 }
 
 func (r Range) contains(key string) bool {
-	return strings.HasPrefix(key, r.Prefix) && key >= r.Start && (r.End == "" || key < r.End)
+	return strings.HasPrefix(key, r.prefix()) && key >= r.Start && (r.end() == "" || key < r.end())
 }
 
 // IfEmpty holds if the range has no key.
@@ -43,6 +66,7 @@ func IfRangeVersion(r Range, version string) Comparison { return IfVersion("", v
 
 func (c Comparison) of(r Range) Comparison {
 	c.message.Range = r.message()
+	c.refusal = r.check(false)
 	return c
 }
 
@@ -53,6 +77,9 @@ func (c Comparison) of(r Range) Comparison {
 // Values beyond the 4 MiB of one response are fetched separately. If they have changed by then in three runs,
 // Transact fails with ErrInvalidRequest.
 func (tx *Tx) List(r Range) ([]Entry, error) {
+	if refusal := r.check(false); refusal != nil {
+		return nil, tx.fail(refusal)
+	}
 	var keys []string
 	wider := r
 	for key, e := range tx.changed {
@@ -62,8 +89,8 @@ func (tx *Tx) List(r Range) ([]Entry, error) {
 			return nil, tx.fail(errComputed(key))
 		case e.Value != nil:
 			keys = append(keys, key)
-		case r.Limit > 0 && wider.Limit < math.MaxInt32:
-			wider.Limit++
+		case r.limit() > 0 && wider.limit() < math.MaxInt32:
+			wider.Limit = wider.limit() + 1
 		}
 	}
 	stored, err := tx.scan(wider)
@@ -88,7 +115,7 @@ func (tx *Tx) List(r Range) ([]Entry, error) {
 		e.Size = len(e.Value)
 		e.Value = bytes.Clone(e.Value)
 		entries = append(entries, e)
-		if len(entries) == r.Limit {
+		if len(entries) == r.limit() {
 			break
 		}
 	}
@@ -125,8 +152,11 @@ func (tx *Tx) scan(r Range) ([]Entry, error) {
 }
 
 func (c *Client) listAtomically(ctx context.Context, req ListRequest) (entries []Entry, err error) {
-	r := Range{req.Prefix, req.Start, req.End, req.Reverse, req.Limit}
-	end := cmp.Or(r.End, "\xff") // Keys are UTF-8 without NUL.
+	r := Range{Prefix: req.Prefix, Start: req.Start, End: req.End, Reverse: req.Reverse}
+	if req.Limit != 0 {
+		r.Limit = req.Limit
+	}
+	end := cmp.Or(req.End, "\xff") // Keys are UTF-8 without NUL.
 	switch {
 	case req.Delimiter != "":
 		return nil, invalid(false, "an atomic listing has a delimiter, want none")

@@ -290,7 +290,8 @@ func (tx *Tx) Put(key string, value []byte) {
 	tx.write(Step{Key: key, Value: value, KeepTTL: known})
 }
 
-// PutTTL is like Put, but the value expires after ttl, which is rounded up to seconds. With 0, the value never expires.
+// PutTTL is like Put, but the value expires after ttl, which is rounded up to seconds. The ttl must be positive,
+// and may be Forever.
 func (tx *Tx) PutTTL(key string, value []byte, ttl time.Duration) {
 	tx.write(Step{Key: key, Value: value, TTL: ttl})
 }

@@ -106,7 +106,7 @@ func (g *generator) write(ctx context.Context, conn *remote.Conn, key int, value
 	if g.Pipeline {
 		_, err := conn.Pipelined.Write(ctx, client.WriteRequest{
 			Tenant: g.TenantOf(key), Key: g.key(key), Value: value, Level: client.Level(g.Consistency),
-			TTL: g.keep, IfPresent: ifPresent,
+			TTL: cmp.Or(g.keep, client.Forever), IfPresent: ifPresent,
 		})
 		return err
 	}

@@ -25,26 +25,48 @@ type argumentRow struct {
 	Absent, Zero, Empty string
 	EmptyList           string `json:"empty_list"`
 	AbsentInGo          bool   `json:"absent_in_go"`
+	RefusedInGo         bool   `json:"refused_in_go"`
 }
 
 // arguments has a field for each argument in the table.
 type arguments struct {
-	Key, Prefix, Start, End, After, Delimiter string
-	Version, Holder, Value                    string
-	Tenant, Token, CA, Cert                   string
-	Consistency                               client.Level
-	Limit                                     int
-	TTL, Margin, Timeout                      time.Duration
-	Delta, Initial                            int64
-	Min, Max                                  *int64
-	Keys, Compare, Then, Otherwise            []string
+	Key, Start, After, Delimiter   string
+	Prefix, End                    *string
+	Version, Holder, Value         string
+	Tenant, Token, CA, Cert        string
+	Consistency                    client.Level
+	Limit                          *int
+	TTL                            *time.Duration
+	Margin, Timeout                time.Duration
+	Delta, Initial                 int64
+	Min, Max                       *int64
+	Keys, Compare, Then, Otherwise []string
 
-	ExpiresAt      *int64 `json:"expires_at"`
-	IfVersion      string `json:"if_version"`
-	IdempotencyKey string `json:"idempotency_key"`
-	FencingToken   int64  `json:"fencing_token"`
-	ResumeToken    string `json:"resume_token"`
+	ExpiresAt      *int64  `json:"expires_at"`
+	IfVersion      *string `json:"if_version"`
+	IdempotencyKey string  `json:"idempotency_key"`
+	FencingToken   int64   `json:"fencing_token"`
+	ResumeToken    string  `json:"resume_token"`
 }
+
+// optional returns an argument for a field that tells zero from absent, and orZero for any other field.
+func optional[T comparable](argument *T) client.Optional[T] {
+	if argument == nil {
+		return nil
+	}
+	return *argument
+}
+
+// unlessZero leaves out a zero.
+func unlessZero[T comparable](argument T) client.Optional[T] {
+	var zero T
+	if argument == zero {
+		return nil
+	}
+	return argument
+}
+
+func orZero[T any](argument *T) T { return *cmp.Or(argument, new(T)) }
 
 // cases maps the JSON of the row's argument in each case to the outcome in Go.
 func (r *argumentRow) cases() map[string]string {
@@ -58,6 +80,9 @@ func (r *argumentRow) cases() map[string]string {
 		}
 		if r.AbsentInGo {
 			want = r.Absent
+		}
+		if r.RefusedInGo {
+			want = "INVALID_REQUEST"
 		}
 		cases[fmt.Sprintf("{%q: %s}", r.Argument, value)] = want
 	}
@@ -149,9 +174,10 @@ func undoChanges(t *testing.T, db *client.Client) (changes []string) {
 func (a *arguments) run(t *testing.T, call string, db *client.Client, address string) (words []string, err error) {
 	ctx := t.Context()
 	key := cmp.Or(a.Key, "b")
-	keys := client.Range{Prefix: a.Prefix, Start: a.Start, End: a.End, Limit: a.Limit}
+	keys := client.Range{Prefix: optional(a.Prefix), Start: a.Start, End: optional(a.End), Limit: optional(a.Limit)}
 	write := client.WriteRequest{
-		Key: key, TTL: a.TTL, IfVersion: a.IfVersion, Level: a.Consistency, IdempotencyKey: a.IdempotencyKey,
+		Key: key, TTL: optional(a.TTL), IfVersion: optional(a.IfVersion),
+		Level: a.Consistency, IdempotencyKey: a.IdempotencyKey,
 	}
 	if a.ExpiresAt != nil {
 		write.ExpiresAt = time.UnixMilli(*a.ExpiresAt)
@@ -177,7 +203,7 @@ func (a *arguments) run(t *testing.T, call string, db *client.Client, address st
 	case "increment":
 		_, err = db.Increment(ctx, client.IncrementRequest{
 			Key: key, Delta: a.Delta, Initial: a.Initial, Min: a.Min, Max: a.Max,
-			TTL: a.TTL, IdempotencyKey: a.IdempotencyKey,
+			TTL: optional(a.TTL), IdempotencyKey: a.IdempotencyKey,
 		})
 	case "get_many":
 		values, err := db.GetMany(ctx, a.Keys)
@@ -192,7 +218,7 @@ func (a *arguments) run(t *testing.T, call string, db *client.Client, address st
 		return a.watch(ctx, db)
 	case "lease":
 		lease, err := db.Lease(ctx, client.LeaseRequest{
-			Name: "l", TTL: a.TTL, Margin: a.Margin, Holder: a.Holder, Value: a.Value,
+			Name: "l", TTL: orZero(a.TTL), Margin: a.Margin, Holder: a.Holder, Value: a.Value,
 		})
 		if err != nil {
 			return nil, err
@@ -208,12 +234,12 @@ func (a *arguments) run(t *testing.T, call string, db *client.Client, address st
 		return compareOnly(ctx, db, client.IfLease("l", a.FencingToken))
 	case "step_put":
 		return stepOnly(ctx, db, client.Step{
-			Kind: client.StepWrite, Key: key, Value: two, TTL: a.TTL, ExpiresAt: write.ExpiresAt,
+			Kind: client.StepWrite, Key: key, Value: two, TTL: optional(a.TTL), ExpiresAt: write.ExpiresAt,
 		})
 	case "step_increment":
 		return stepOnly(ctx, db, client.Step{
 			Kind: client.StepIncrement, Key: key, Delta: a.Delta, Initial: a.Initial, Min: a.Min,
-			Max: a.Max, TTL: a.TTL,
+			Max: a.Max, TTL: optional(a.TTL),
 		})
 	case "step_get_range":
 		return stepOnly(ctx, db, client.Step{Kind: client.StepReadRange, Range: keys})
@@ -222,14 +248,14 @@ func (a *arguments) run(t *testing.T, call string, db *client.Client, address st
 	case "tx_increment":
 		err = db.Transact(ctx, func(tx *client.Tx) error {
 			tx.Increment(client.IncrementRequest{
-				Key: key, Delta: a.Delta, Initial: a.Initial, Min: a.Min, Max: a.Max, TTL: a.TTL,
+				Key: key, Delta: a.Delta, Initial: a.Initial, Min: a.Min, Max: a.Max, TTL: optional(a.TTL),
 			})
 			return nil
 		})
 
 	case "tx_put":
 		err = db.Transact(ctx, func(tx *client.Tx) error {
-			tx.PutTTL(key, two, a.TTL)
+			tx.PutTTL(key, two, *cmp.Or(a.TTL, new(client.Forever)))
 			return nil
 		})
 	case "tx_range":
@@ -246,7 +272,8 @@ func (a *arguments) run(t *testing.T, call string, db *client.Client, address st
 
 func (a *arguments) list(ctx context.Context, db *client.Client, call string) (keys []string, err error) {
 	r := client.ListRequest{
-		Prefix: a.Prefix, Start: a.Start, End: a.End, After: a.After, Delimiter: a.Delimiter, Limit: a.Limit,
+		Prefix: orZero(a.Prefix), Start: a.Start, End: orZero(a.End), Limit: orZero(a.Limit),
+		After: a.After, Delimiter: a.Delimiter,
 		Values: strings.HasSuffix(call, "range"), Metadata: call == "stats", Atomic: strings.HasPrefix(call, "atomic"),
 	}
 	for e, err := range db.List(ctx, r) {
@@ -260,7 +287,7 @@ func (a *arguments) list(ctx context.Context, db *client.Client, call string) (k
 
 // watch returns the keys with which a watch begins.
 func (a *arguments) watch(ctx context.Context, db *client.Client) (keys []string, err error) {
-	for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: a.Prefix, Token: a.ResumeToken}) {
+	for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: orZero(a.Prefix), Token: a.ResumeToken}) {
 		if err != nil {
 			return nil, err
 		}

@@ -137,7 +137,10 @@ func (c *tableCall) run(ctx context.Context, db *client.Client, versions map[str
 }
 
 func (c *tableCall) onRange(ctx context.Context, db *client.Client, saved map[string]string) (map[string]any, error) {
-	r := client.Range{Prefix: c.Prefix, Start: c.Start, End: c.End, Reverse: c.Reverse, Limit: c.Limit}
+	r := client.Range{
+		Prefix: unlessZero(c.Prefix), Start: c.Start, End: unlessZero(c.End),
+		Reverse: c.Reverse, Limit: unlessZero(c.Limit),
+	}
 	request := client.TransactRequest{IdempotencyKey: c.IdempotencyKey}
 	var found client.StepResult
 	var done client.TransactResult
@@ -187,18 +190,14 @@ func (c *tableCall) onRange(ctx context.Context, db *client.Client, saved map[st
 func (c *tableCall) write(ctx context.Context, db *client.Client, version string) (client.WriteResult, error) {
 	r := client.WriteRequest{
 		Key: c.Key, Value: []byte(c.Value), Delete: c.Call == "delete", Level: c.Consistency,
-		IfAbsent: c.IfAbsent, IfPresent: c.IfPresent, IfVersion: version, IdempotencyKey: c.IdempotencyKey,
-		TTL: time.Duration(c.TTLMs) * time.Millisecond, KeepTTL: c.KeepTTL,
+		IfAbsent: c.IfAbsent, IfPresent: c.IfPresent, IdempotencyKey: c.IdempotencyKey,
+		TTL: unlessZero(time.Duration(c.TTLMs) * time.Millisecond), KeepTTL: c.KeepTTL,
 	}
 	if c.ExpiresAtMs != nil {
 		r.ExpiresAt = time.UnixMilli(*c.ExpiresAtMs)
 	}
-	switch {
-	case c.IfVersion == nil || version != "":
-		return db.Write(ctx, r)
-	case r.Delete: // Only DeleteIf and PutIf can tell an empty version from none.
-		return client.WriteResult{}, db.DeleteIf(ctx, c.Key, version)
+	if c.IfVersion != nil {
+		r.IfVersion = version
 	}
-	_, err := db.PutIf(ctx, c.Key, r.Value, version)
-	return client.WriteResult{}, err
+	return db.Write(ctx, r)
 }

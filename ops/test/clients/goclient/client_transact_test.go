@@ -322,7 +322,7 @@ func TestTransactKeepsExpiryAndCollections(t *testing.T) {
 		if err := c.Transact(t.Context(), func(tx *client.Tx) error {
 			tx.Put("replaced", nil)
 			tx.PutTTL("shortened", nil, time.Minute)
-			tx.PutTTL("permanent", nil, 0)
+			tx.PutTTL("permanent", nil, client.Forever)
 			tx.Delete("recreated")
 			return addOne("kept", "shortened", "recreated")(tx)
 		}); err != nil {

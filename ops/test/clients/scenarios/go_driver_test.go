@@ -137,8 +137,9 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 
 // namedCall makes the call that r.Value names, with the same arguments as in the other drivers.
 func namedCall(ctx context.Context, db *client.Client, r drivers.Request) (err error) {
-	write := client.WriteRequest{
-		Key: r.Key, IdempotencyKey: r.IdempotencyKey, IfAbsent: r.IfAbsent, IfVersion: r.IfVersion,
+	write := client.WriteRequest{Key: r.Key, IdempotencyKey: r.IdempotencyKey, IfAbsent: r.IfAbsent}
+	if r.IfVersion != "" {
+		write.IfVersion = r.IfVersion
 	}
 	least := new(int64(0))
 	most := new(int64(9))

@@ -120,9 +120,10 @@ func (d driven) Write(_ context.Context, req client.WriteRequest) (client.WriteR
 	if req.Delete {
 		op = "delete"
 	}
+	version, _ := req.IfVersion.(string)
 	reply, err := d.call(drivers.Request{
 		Op: op, Key: req.Key, Value: string(req.Value),
-		IdempotencyKey: req.IdempotencyKey, IfAbsent: req.IfAbsent, IfVersion: req.IfVersion,
+		IdempotencyKey: req.IdempotencyKey, IfAbsent: req.IfAbsent, IfVersion: version,
 	})
 	return client.WriteResult{Version: reply.Version, Duplicate: reply.Duplicate}, err
 }
