@@ -8,6 +8,16 @@ import (
 // DefaultIdempotencyTTL is how long an idempotency record is kept once the record holds the request's version.
 const DefaultIdempotencyTTL = 24 * time.Hour
 
+// ErrOtherGrant refuses a transaction that an earlier request has decided, under another name for its receipt.
+var ErrOtherGrant error = refusedRetry("a transaction with this idempotency key has run on these keys already, " +
+	"under a token with another grant; retry with a token for that grant to get its response")
+
+// refusedRetry is an ErrIdempotencyConflict for a request that may well be the same as the earlier one.
+type refusedRetry string
+
+func (e refusedRetry) Error() string { return string(e) }
+func (refusedRetry) Unwrap() error   { return ErrIdempotencyConflict }
+
 // IdempotentRequest identifies a request with an idempotency key. The same idempotency
 // key for another tenant or key is another request.
 type IdempotentRequest struct {

@@ -45,6 +45,8 @@ type Topology struct {
 	Idempotency IdempotencyStores `json:"idempotency,omitzero"`
 	// Indexes are the secondary indexes, oldest first. They change without the epoch.
 	Indexes []Index `json:"indexes,omitempty"`
+	// UniqueChanges are the recent changes of Index.Unique. They need ClusterVersion8.
+	UniqueChanges UniqueChanges `json:"unique_changes,omitempty"`
 }
 
 // encodedTopology is the stored form of a Topology. Format is the cluster version of the topology's epoch.

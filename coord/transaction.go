@@ -92,7 +92,10 @@ type TransactionRequest struct {
 	Recognizes     func(Fingerprint) bool
 	Encode         func(response any) []byte
 	Decode         func([]byte) (response any, err error)
-	Prepaid        int // Prepaid is how many bytes of the changes were already charged to the tenant's rate limit.
+	// A non-empty Marker is a second idempotency key, for a request without a Stamp whose IdempotencyKey may differ
+	// between attempts. A request that finds its marker, but not its receipt, fails with ErrOtherGrant.
+	Marker  string
+	Prepaid int // Prepaid is how many bytes of the changes were already charged to the tenant's rate limit.
 	// Deadline and Trace are the same as in WriteRequest.
 	Deadline time.Time
 	Trace    *Trace

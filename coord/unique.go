@@ -27,8 +27,8 @@ func (e *NotUniqueError) Error() string {
 
 func (e *NotUniqueError) Unwrap() error { return ErrNotUnique }
 
-// ErrBecameUnique refuses a write that has begun outside a transaction, just before its key got a unique index.
-var ErrBecameUnique = fmt.Errorf("%w: it has just become unique; send the write again", ErrIndexBuilding)
+// ErrBecameUnique refuses a write that began outside a transaction, just before its key got or lost a unique index.
+var ErrBecameUnique = fmt.Errorf("%w: its flag unique has just changed; send the write again", ErrIndexBuilding)
 
 // SearchPayer makes tenants pay for the work that unique indexes add to their writes. It is safe for concurrent use.
 type SearchPayer interface {

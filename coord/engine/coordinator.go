@@ -128,10 +128,11 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Permit: state.Tenants.ResolvePermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
 	})
 	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: transactions.SettleUpTo}
-	c.Indexes = query.Indexes{Cluster: state}
+	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}
 	c.Transactions = &unique.Enforcer{
 		Manager: transactions, Cluster: state, Queries: c.Queries, StartPlainWrite: c.KV.StartWrite,
-		WriteTimeout: o.WriteTimeout,
+		WriteTimeout: o.WriteTimeout, ReserveRecord: c.Idempotency.Reserve, PeekRecord: records.Peek,
+		DefaultLevel: o.DefaultLevel,
 	}
 	c.Unique = &unique.Declarer{Enforcer: c.Transactions, Indexes: c.Indexes, List: c.Keys}
 	c.Repairs = repair.New(state, c.KV, repair.Options{

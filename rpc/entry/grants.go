@@ -135,6 +135,35 @@ func (s scope) receiptName(t *Transaction) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(written[:shortest]+"\x00"+t.IdempotencyKey)))
 }
 
+// maxMarkerTag keeps the name of a marker within coord.MaxIDBytes.
+const maxMarkerTag = 200
+
+// markerName returns the coord.TransactionRequest.Marker of a transaction, by which a retry under another grant is
+// noticed. The name depends on all that the transaction may write. So only a caller who may write all of that can probe
+// or occupy the marker.
+func markerName(t *Transaction) string {
+	if t.IdempotencyKey == "" || t.Stamp != 0 || !t.MayWrite() {
+		return ""
+	}
+	keys := slices.Compact(slices.Sorted(slices.Values(t.Writes)))
+	var prefixes []string
+	for _, r := range t.Ranges {
+		if r.Deletes {
+			prefixes = append(prefixes, r.CommonPrefix())
+		}
+	}
+	hash := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", t.IdempotencyKey, keys, prefixes))
+	name := fmt.Sprintf("\x01mark\x02%x", hash[:16]) // Only a caller who may write all keys can forge it.
+
+	// In the partition of a written key, the marker needs no further nodes.
+	for _, written := range slices.Concat(keys, prefixes) {
+		if tag, ok := ring.HashTag(written); ok && len(tag) <= maxMarkerTag {
+			return name + "{" + tag + "}"
+		}
+	}
+	return name
+}
+
 // firstWritten returns a key that a transaction may write, or else the prefix of a range that it may delete, or "".
 func firstWritten(t *Transaction) string {
 	if len(t.Writes) > 0 {

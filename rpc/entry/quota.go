@@ -293,6 +293,7 @@ func (m *transactionMeter) reserveLocks() bool {
 		return true
 	}
 	names := int64(coord.HeadBytes + len(m.IdempotencyKey))
+	names += m.markerBytes()
 	for _, key := range m.Writes {
 		names += int64(coord.HeadBytes + len(key))
 	}
@@ -340,6 +341,7 @@ func (m *transactionMeter) addReceipt(need *limit.Need, deletes, responseBytes i
 	if !freesSpace {
 		keyBytes := len(coord.ReceiptKey(m.IdempotencyKey))
 		need[recordPart(m.Stamp)] = int64(coord.HeadBytes + keyBytes + len(m.Fingerprint) + responseBytes)
+		need[recordPart(m.Stamp)] += m.markerBytes()
 		return
 	}
 
@@ -352,4 +354,12 @@ func (m *transactionMeter) addReceipt(need *limit.Need, deletes, responseBytes i
 	freed := -need[limit.Data]
 	excess := int64(responseBytes-deletes*freeResponseBytes) - freed
 	need[part] += max(excess, 0)
+}
+
+// markerBytes returns the stored size of the transaction's marker, or 0 if it has none.
+func (m *transactionMeter) markerBytes() int64 {
+	if m.Marker == "" {
+		return 0
+	}
+	return int64(coord.HeadBytes + len(coord.ReceiptKey(m.Marker)) + len(m.Fingerprint))
 }

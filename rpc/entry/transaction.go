@@ -115,6 +115,7 @@ func (g *Gate) transact(
 	if err != nil {
 		return coord.TransactionResult{}, err
 	}
+	t.Marker = markerName(t)
 	req := t.TransactionRequest
 	req.IdempotencyKey = t.scope.receiptName(t)
 	req.Deadline = limit.Earlier(ctx, deadline(began, g.opts.WriteTimeout, t.Timeout))

@@ -23,8 +23,13 @@ func obeysFreeze(r *protocol.UpdateRequest) bool {
 
 // refuseCovered returns coord.ErrBecameUnique if only transactions may write a key. Package unique has let the write
 // pass, but before it had its cluster.Permit, and so perhaps by outdated definitions.
-func (x *Executor) refuseCovered(tenant, key string) error {
-	if term.HasUniqueIndex(x.cluster.View().Topology.Indexes, tenant, key) {
+func (x *Executor) refuseCovered(tenant, key, idempotencyKey string, stamp coord.Stamp) error {
+	t := &x.cluster.View().Topology
+	if term.HasUniqueIndex(t.Indexes, tenant, key) {
+		return coord.ErrBecameUnique
+	}
+	// The key has lost a unique index, under which an earlier attempt may have left a receipt.
+	if idempotencyKey != "" && t.UniqueChanges.Age(tenant, key, stamp, x.cluster.Clock.Wall) == coord.ChangeRecent {
 		return coord.ErrBecameUnique
 	}
 	return nil
@@ -38,7 +43,7 @@ func (x *Executor) refusalOf(r *protocol.UpdateRequest, p *cluster.Permit) error
 	case p.Refusal != nil && obeysFreeze(r):
 		return p.Refusal
 	}
-	return x.refuseCovered(r.Request.Tenant, r.Request.Key)
+	return x.refuseCovered(r.Request.Tenant, r.Request.Key, r.Request.IdempotencyKey, r.Request.Stamp)
 }
 
 // applyRefusal keeps a request from changing a key, unless refusal is nil. The request must end if the result is an

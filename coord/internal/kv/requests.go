@@ -57,7 +57,7 @@ func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteReques
 
 func (x *Executor) startWrite(ctx context.Context, p *cluster.Permit, req *coord.WriteRequest, w coord.Waiter) {
 	if p.Refusal == nil {
-		p.Refusal = x.refuseCovered(req.Tenant, req.Key)
+		p.Refusal = x.refuseCovered(req.Tenant, req.Key, req.IdempotencyKey, req.Stamp)
 	}
 	// With an idempotency key, the write may be a retry, which must get its recorded result.
 	if p.Refusal != nil && req.IdempotencyKey == "" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -16,7 +17,10 @@ import (
 // Indexes changes the definitions of the secondary indexes. They are a list in the topology, from which each node
 // builds and drops by itself. So there is no state to agree on, and no work for a coordinator to finish.
 // Indexes is safe for concurrent use.
-type Indexes struct{ Cluster *cluster.Cluster }
+type Indexes struct {
+	Cluster        *cluster.Cluster
+	IdempotencyTTL time.Duration
+}
 
 // Known returns the definitions without I/O. The caller must not change them.
 func (s Indexes) Known() []coord.Index { return s.Cluster.View().Topology.Indexes }
@@ -146,8 +150,24 @@ func (s Indexes) change(ctx context.Context, decide func(*coord.Topology) ([]coo
 		}
 		step.Next = topology.NextVersion(t)
 		step.Next.Indexes, err = decide(t)
+		if err == nil && t.ClusterVersion() >= coord.ClusterVersion8 {
+			s.noteUniqueChanges(t.Indexes, &step.Next)
+		}
 		return step, err
 	})
+}
+
+// noteUniqueChanges records in the next topology which indexes have become unique, or are no longer.
+func (s Indexes) noteUniqueChanges(before []coord.Index, next *coord.Topology) {
+	for _, x := range slices.Concat(before, next.Indexes) {
+		uniqueIn := func(all []coord.Index) bool {
+			return slices.ContainsFunc(all, func(y coord.Index) bool { return y.Unique && x.Equal(y) })
+		}
+		if uniqueIn(before) != uniqueIn(next.Indexes) {
+			lag := s.Cluster.Tenants.PermitLife()
+			next.UniqueChanges = next.UniqueChanges.With(&x, s.Cluster.Clock.Wall(), lag, s.IdempotencyTTL)
+		}
+	}
 }
 
 // List returns the indexes, oldest first, and asks the nodes how far they are.

@@ -95,12 +95,20 @@ func (s *Store) Reserve(
 	return record, err
 }
 
+// keep is the step that changes no record.
+func keep(*coord.IdempotencyRecord) bool { return false }
+
 // find returns a request's record, or the zero record.
 func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
-	keep := func(*coord.IdempotencyRecord) bool { return false }
 	if request.Stamp != 0 { // A read has no ballot, and so could not tell a dropped record from none.
 		return s.change(ctx, request, keep)
 	}
+	return s.Peek(ctx, request)
+}
+
+// Peek returns a request's record, or the zero record, by a quorum read. With a stamp, the caller must rule out by
+// other means that the record has been dropped.
+func (s *Store) Peek(ctx context.Context, request *coord.IdempotentRequest) (coord.IdempotencyRecord, error) {
 	key, err := s.locate(ctx, request)
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
@@ -113,7 +121,7 @@ func (s *Store) find(ctx context.Context, request *coord.IdempotentRequest) (coo
 		return coord.IdempotencyRecord{}, nil
 	case err != nil:
 		return coord.IdempotencyRecord{}, fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
-	case s.lifetime.MayHaveEnded(&found, read.Now):
+	case s.lifetime.Of(request.Stamp).MayHaveEnded(&found, read.Now):
 		return s.change(ctx, request, keep)
 	default:
 		return idempotency.Decode(found.Value)

@@ -204,16 +204,19 @@ func (d *decision) run(o *outcome) {
 	tx := o.member
 
 	// The receipt is the internal key that stores the response of a request with an idempotency key.
-	if tx.receipt != "" {
-		k := d.b.key(tx.receipt)
+	for _, name := range [...]string{tx.receipt, tx.marker} {
+		if name == "" {
+			continue
+		}
+		k := d.b.key(name)
 		lifetime := d.b.m.options.Receipts.Of(tx.Stamp)
 		stored := d.get(k)
 		if !k.writable && lifetime.MayHaveEnded(&stored, d.now) {
-			o.missing.put(tx.receipt, true) // Locking the receipt shows its age, which a read does not.
+			o.missing.put(name, true) // Locking the receipt shows its age, which a read does not.
 			return
 		}
 		if lifetime.Holds(&stored) { // The request is a retry, and must not take effect again.
-			o.result, o.err = tx.decodeReceipt(stored.Value)
+			o.result, o.err = tx.answerRetry(name, &stored)
 			return
 		}
 	}
@@ -239,6 +242,9 @@ func (d *decision) run(o *outcome) {
 		if o.err != nil {
 			return
 		}
+	}
+	if tx.marker != "" {
+		changes[tx.marker] = receipt.Set(bytes.Clone(tx.Fingerprint[:]))
 	}
 
 	// Unless the batch commits in one round, only an unlock applies a change. So each changed key must be writable.
@@ -293,7 +299,7 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 		// The function sees only its member's keys, and not the receipt, which is an internal key.
 		// The batch lacks a key that the member has discovered since the batch last indexed its keys.
 		_, known := tx.keys[name]
-		if k := b.key(name); known && name != tx.receipt && k != nil {
+		if k := b.key(name); known && !tx.remembersIn(name) && k != nil {
 			return d.get(k), true
 		}
 		// The entry marks the key as missing, and false asks for a read without a lock. If the function has named the
@@ -372,7 +378,15 @@ func (d *decision) addsData() bool {
 
 // A receipt makes a transaction with an idempotency key take effect at most once. The receipt is one more key of the
 // transaction, and so is committed together with the changes. The receipt's value is the fingerprint of the request,
-// followed by the response.
+// followed by the response. A marker is committed likewise, and has only the fingerprint.
+
+// answerRetry returns the result of a request that has found its receipt, or else its marker, under a name.
+func (tx *member) answerRetry(name string, stored *coord.State) (coord.TransactionResult, error) {
+	if name == tx.marker {
+		return coord.TransactionResult{}, coord.ErrOtherGrant
+	}
+	return tx.decodeReceipt(stored.Value)
+}
 
 // encodeReceipt returns the change that stores the response under the member's idempotency key.
 func (tx *member) encodeReceipt(response any) (coord.Mutation, error) {

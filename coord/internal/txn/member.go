@@ -27,6 +27,7 @@ type member struct {
 	since   coord.Since
 	margin  time.Duration // margin is how long before the deadline a delayed member gives up.
 	receipt string        // receipt is the internal key that stores the response, or empty without an idempotency key.
+	marker  string        // marker is the internal key for the request's Marker, or empty.
 	refusal error         // refusal is why the member may not change keys, or nil.
 	// clientDeadline is set if the deadline is the client's, and clear if it is the coordinator's write timeout.
 	clientDeadline bool
@@ -114,7 +115,16 @@ func (tx *member) declareReceipt() error {
 	}
 	tx.receipt = coord.ReceiptKey(tx.IdempotencyKey)
 	tx.keys[tx.receipt] = !tx.LockLate
+	if tx.Marker != "" {
+		tx.marker = coord.ReceiptKey(tx.Marker)
+		tx.keys[tx.marker] = !tx.LockLate
+	}
 	return nil
+}
+
+// remembersIn reports whether a key is the member's receipt or its marker.
+func (tx *member) remembersIn(name string) bool {
+	return name != "" && (name == tx.receipt || name == tx.marker)
 }
 
 // declareGuards adds the request's Guards to the member's keys. That comes last, because the guards differ between the
@@ -151,8 +161,11 @@ func (tx *member) add(name string, writable bool) error {
 		return fmt.Errorf("%w: a key has %d bytes, want 1 to %d", coord.ErrInvalidRequest, len(name), keyname.MaxBytes)
 	}
 
-	count := len(tx.keys) - len(tx.Guards) // The guards and the receipt are no keys of the client.
+	count := len(tx.keys) - len(tx.Guards) // The guards, the receipt and the marker are no keys of the client.
 	if tx.receipt != "" {
+		count--
+	}
+	if tx.marker != "" {
 		count--
 	}
 	if count >= coord.MaxTransactionKeys {
@@ -182,7 +195,7 @@ func (tx *member) discover(missing keySet, first bool) error {
 
 // discoverKey adds one key that a run has missed. first is set if the run has seen no changes of other members.
 func (tx *member) discoverKey(name string, writable, first bool) error {
-	locksReceipt := tx.receipt != "" && name == tx.receipt && writable
+	locksReceipt := tx.remembersIn(name) && writable
 	if locksReceipt {
 		tx.keys[name] = true // add would reject this internal key.
 		return nil

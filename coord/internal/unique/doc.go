@@ -24,6 +24,9 @@
 // A transaction's function cannot wait. So a run that lacks a search or locks ends without a receipt, and the
 // transaction begins again once it has them. Only a run refuses, because only a run has seen that no receipt exists.
 //
+// A write remembers its idempotency key in another place once its key gains or loses the flag. See retry.go for how
+// a retry is recognized all the same.
+//
 // # Declaring
 //
 // A declaration builds the plain index, sets its flag, waits, and then looks for older duplicates (declare.go and

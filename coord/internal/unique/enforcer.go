@@ -21,6 +21,13 @@ type Enforcer struct {
 	// StartPlainWrite is kv.Executor.StartWrite.
 	StartPlainWrite func(context.Context, coord.WriteRequest, coord.Waiter)
 	WriteTimeout    time.Duration
+	DefaultLevel    coord.Level
+	// ReserveRecord is storename.Selector.Reserve.
+	ReserveRecord func(
+		context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration,
+	) (coord.IdempotencyRecord, coord.Idempotency, error)
+	// PeekRecord is receipt.Store.Peek.
+	PeekRecord func(context.Context, *coord.IdempotentRequest) (coord.IdempotencyRecord, error)
 
 	payer   atomic.Pointer[coord.SearchPayer]
 	running atomic.Int64 // running counts the calls of Transact.

@@ -15,11 +15,11 @@ import (
 )
 
 // A write of one covered key runs as a transaction on that key. Only the key's name decides that, and not what the
-// write changes. So all copies of a request meet at one receipt.
+// write changes. So all copies of a request meet at one receipt, unless the flag changes between them (retry.go).
 
 // StartWrite is kv.Executor.StartWrite. For a covered key, it fails as Transact does, and the level is always Quorum.
 func (e *Enforcer) StartWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
-	if e.covers(req.Tenant, req.Key) {
+	if e.covers(req.Tenant, req.Key) || e.mayHaveReceipt(req.Tenant, req.Key, req.IdempotencyKey, req.Stamp) {
 		go e.write(ctx, req, w)
 		return
 	}
@@ -28,7 +28,7 @@ func (e *Enforcer) StartWrite(ctx context.Context, req coord.WriteRequest, w coo
 
 // StartUpdate is txn.Manager.StartUpdate, with the differences of StartWrite.
 func (e *Enforcer) StartUpdate(ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error)) {
-	if !req.Lease && e.covers(req.Tenant, req.Key) {
+	if e.concerns(&req) {
 		go e.updateAndCallBack(ctx, req, callback)
 		return
 	}
@@ -37,17 +37,30 @@ func (e *Enforcer) StartUpdate(ctx context.Context, req coord.UpdateRequest, cal
 
 // Update is like StartUpdate, but waits for the result.
 func (e *Enforcer) Update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
-	if !req.Lease && e.covers(req.Tenant, req.Key) {
-		return e.change(ctx, &keyWrite{UpdateRequest: req})
+	if e.concerns(&req) {
+		return e.update(ctx, req)
 	}
 	return e.Manager.Update(ctx, req)
+}
+
+// concerns reports whether an update may have to run as a transaction.
+func (e *Enforcer) concerns(req *coord.UpdateRequest) bool {
+	if req.Lease {
+		return false
+	}
+	return e.covers(req.Tenant, req.Key) || e.mayHaveReceipt(req.Tenant, req.Key, req.IdempotencyKey, req.Stamp)
+}
+
+func (e *Enforcer) update(ctx context.Context, req coord.UpdateRequest) (coord.UpdateResult, error) {
+	plain := func() (coord.UpdateResult, error) { return e.Manager.Update(ctx, req) }
+	return e.change(ctx, &keyWrite{UpdateRequest: req, plain: plain})
 }
 
 func (e *Enforcer) updateAndCallBack(
 	ctx context.Context, req coord.UpdateRequest, callback func(coord.UpdateResult, error),
 ) {
 	defer panics.Handle(e.Cluster.ReportPanic) // Only the callback can panic here.
-	callback(e.change(ctx, &keyWrite{UpdateRequest: req}))
+	callback(e.update(ctx, req))
 }
 
 // write runs a plain write or delete as an update.
@@ -55,6 +68,7 @@ func (e *Enforcer) write(ctx context.Context, req coord.WriteRequest, w coord.Wa
 	defer panics.Handle(e.Cluster.ReportPanic) // Only the waiter can panic here.
 	update := coord.UpdateRequest{
 		Tenant: req.Tenant, Key: req.Key, Prepaid: len(req.Value), Deadline: req.Deadline, Trace: req.Trace,
+		Level:  req.Level,
 		Update: func(_ coord.State, now time.Time) (coord.Mutation, any) { return mutationOf(&req, now), nil },
 	}
 	if req.IdempotencyKey != "" {
@@ -69,10 +83,12 @@ func (e *Enforcer) write(ctx context.Context, req coord.WriteRequest, w coord.Wa
 	}
 
 	// A delete nearly always frees a value, and so is spared the round that would find that out.
-	r, err := e.change(ctx, &keyWrite{UpdateRequest: update, rejection: req.Rejection, takesLocks: req.Delete})
+	change := &keyWrite{UpdateRequest: update, rejection: req.Rejection, takesLocks: req.Delete}
+	change.plain = func() (coord.UpdateResult, error) { return e.writePlainly(ctx, req) }
+	r, err := e.change(ctx, change)
 	w.Written(coord.WriteResult{
 		Replicas: r.Replicas, Level: r.Level, Duplicate: r.Duplicate, Change: r.Change, UnknownChange: r.UnknownChange,
-		Fetched: r.Fetched,
+		Fetched: r.Fetched, Clock: r.Clock,
 	}, err)
 }
 
@@ -90,6 +106,8 @@ func mutationOf(req *coord.WriteRequest, now time.Time) coord.Mutation {
 // keyWrite is a write of one covered key.
 type keyWrite struct {
 	coord.UpdateRequest
+	// plain runs the write outside a transaction.
+	plain      func() (coord.UpdateResult, error)
 	rejection  error // rejection is coord.WriteRequest.Rejection.
 	takesLocks bool
 	fetched    int // fetched sums up the sizes of the values that all runs have found.
@@ -104,13 +122,23 @@ type unstored struct{ response any }
 
 func (*unstored) Error() string { return "the response is not stored" }
 
-// change runs a write as a transaction. Every error is a *coord.WriteError.
+// change runs a write as a transaction, unless a record decides it. Every error is a *coord.WriteError.
 func (e *Enforcer) change(ctx context.Context, w *keyWrite) (result coord.UpdateResult, err error) {
 	defer panics.Handle(func(fault error) { err = coord.Failed(coord.InDoubt, fault) })
 	deadline := e.deadlineOr(w.Deadline)
 	_, tenant, err := e.Cluster.Tenants.Await(ctx, w.Tenant, deadline)
 	if err != nil {
 		return result, coord.Failed(coord.NotApplied, err)
+	}
+
+	if w.IdempotencyKey != "" {
+		usesReceipt, err := e.usesReceipt(ctx, w, deadline)
+		if err != nil {
+			return result, coord.Failed(coord.NotApplied, err)
+		}
+		if !usesReceipt {
+			return w.runPlain()
+		}
 	}
 
 	applied := make(chan coord.ChangeID, 1)

@@ -272,6 +272,8 @@ func TestUnique_RoundTrips(t *testing.T) {
 	}
 	onBothPaths(t, func(t *testing.T, p path) {
 		s := scenario{script: withUniqueNames(func(w *world) {
+			// Until then, a write with an idempotency key also looks for a record.
+			time.Sleep(time.Until(time.UnixMilli(w.Topology().UniqueChanges[0].Retried)))
 			for _, write := range writes {
 				time.Sleep(moment) // The keys are unlocked.
 				began := time.Now()

@@ -175,6 +175,48 @@ func TestGrantsHaveTheirOwnReceipts(t *testing.T) {
 	})
 }
 
+func TestRetryUnderAnotherGrantIsRefused(t *testing.T) {
+	attack(t, func(s *site, token string) {
+		tokens := []string{token, s.sign(granting("write:")), s.sign(granting("write:in/n"))}
+		for i, first := range tokens {
+			key := fmt.Sprint("in/n", i)
+			add := &pb.TransactRequest{
+				TenantId: cluster.Tenant, IdempotencyKey: key,
+				Then: []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: key, Delta: 5}},
+			}
+			send := func(token string) error {
+				c := connectGRPC(s, token).(*grpcClient)
+				return errOf(c.stub.Transact(c.ctx, add))
+			}
+			must.Succeed(s.t, send(first))
+			for j, other := range tokens {
+				if j != i {
+					s.wantReason(fmt.Sprint("token ", j, " after ", i), send(other), "IDEMPOTENCY_KEY_CONFLICT")
+				}
+			}
+			must.Succeed(s.t, send(first))
+			if got := s.Get(key); got != "5" {
+				s.t.Errorf("%s is %s, want 5", key, got)
+			}
+		}
+	})
+}
+
+func TestGrantOccupiesNoIdempotencyKeyOfAWiderTransaction(t *testing.T) {
+	attack(t, func(s *site, token string) {
+		narrow := connectGRPC(s, token).(*grpcClient)
+		whole := connectGRPC(s, s.sign(granting("write:"))).(*grpcClient)
+		req := &pb.TransactRequest{
+			TenantId: cluster.Tenant, IdempotencyKey: "order-1", Then: stepOn(pb.Step_KIND_WRITE, "in/a"),
+		}
+		must.Value(narrow.stub.Transact(narrow.ctx, req))(s.t)
+		req.Then = append(req.Then, stepOn(pb.Step_KIND_WRITE, "out/a")...)
+		if response, err := whole.stub.Transact(whole.ctx, req); err != nil || response.IsDuplicate {
+			s.t.Errorf("the wider transaction returns %v: %v", response, err)
+		}
+	})
+}
+
 func TestListingLiesWithinOneGrant(t *testing.T) {
 	attack(t, func(s *site, token string) {
 		c := connectGRPC(s, token).(*grpcClient)

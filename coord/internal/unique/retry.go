@@ -1,0 +1,154 @@
+package unique
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/term"
+)
+
+// A plain write is remembered in an idempotency record, and a write of a covered key in a receipt. So while a change of
+// the flag is recent (coord.ChangeRecent), the record says which of the two decides a request:
+//
+//   - If a plain write has made the record, package kv answers from it, and stores nothing.
+//   - Otherwise the request leaves a seal in the record, and runs as a transaction, even if its key is not covered.
+//
+// A coordinator that has missed a deletion of the flag meets the other attempts at the receipt. One that has missed
+// a declaration meets them at the record, where it takes a seal for another request, and refuses the write.
+
+const (
+	// sealWriter marks a record's version as a seal. No node id has parentheses.
+	sealWriter = "(receipt)"
+	// sealLease is for how long the reservation of a record blocks other attempts, if this coordinator dies.
+	sealLease = time.Second
+)
+
+var errUnfinishedAttempt = fmt.Errorf("%w: an earlier attempt has not finished, and the key has gained or lost a "+
+	"unique index since; do not retry, but read the key", coord.ErrOutcomeUnknown)
+
+var errLevelAll = fmt.Errorf("%w: consistency is all, want quorum for a write with an idempotency key, "+
+	"because the key has recently had a unique index", coord.ErrInvalidRequest)
+
+// mayHaveReceipt reports whether a write of a key that is not covered may have run as a transaction before.
+func (e *Enforcer) mayHaveReceipt(tenant, key, idempotencyKey string, stamp coord.Stamp) bool {
+	changes := e.Cluster.View().Topology.UniqueChanges
+	return idempotencyKey != "" && changes.Age(tenant, key, stamp, e.Cluster.Clock.Wall) != coord.ChangeLongAgo
+}
+
+// usesReceipt reports whether a write with an idempotency key must run as a transaction. It may set w.rejection.
+func (e *Enforcer) usesReceipt(ctx context.Context, w *keyWrite, deadline time.Time) (bool, error) {
+	// Without a lease, the definitions could be of any age.
+	permit, err := e.Cluster.Tenants.AwaitPermit(ctx, w.Tenant, true, deadline)
+	if err != nil {
+		return false, err
+	}
+	t := &e.Cluster.View().Topology
+	covered := term.HasUniqueIndex(t.Indexes, w.Tenant, w.Key)
+	age := t.UniqueChanges.Age(w.Tenant, w.Key, w.Stamp, e.Cluster.Clock.Wall)
+	if age == coord.ChangeLongAgo || (age == coord.ChangeFading && covered) {
+		return covered, nil
+	}
+
+	// A transaction cannot wait for all replicas. As under a unique index, only a default level is lowered silently.
+	if age == coord.ChangeRecent && w.Level == coord.All && e.DefaultLevel != coord.All && w.rejection == nil {
+		w.rejection = errLevelAll
+	}
+	// A refused write leaves no seal, and so must stay refused even if the refusal ends meanwhile.
+	if w.rejection == nil {
+		w.rejection = permit.Refusal
+	}
+	// A declaration has outwaited all plain writes before its check, so no record can appear after this look.
+	checked := func(x coord.Index) bool { return x.Checked && term.Covers(&x, w.Tenant, w.Key) }
+	seals := age == coord.ChangeRecent && w.rejection == nil && !slices.ContainsFunc(t.Indexes, checked)
+
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	request := coord.IdempotentRequest{
+		Tenant: permit.Tenant.Keyspace, Key: w.Key, IdempotencyKey: w.IdempotencyKey, Stamp: w.Stamp,
+	}
+	record, err := e.findRecord(ctx, request, seals)
+	if record.State == 0 {
+		return age == coord.ChangeRecent, err
+	}
+	return record.Version.Writer.ID == sealWriter, err
+}
+
+// findRecord returns the record of a request, or the zero record. With seals, it stores a seal if there is none.
+func (e *Enforcer) findRecord(
+	ctx context.Context, request coord.IdempotentRequest, seals bool,
+) (coord.IdempotencyRecord, error) {
+	if request.Stamp != 0 && !seals {
+		return e.PeekRecord(ctx, &request) // If the record has been dropped, the transaction fails as too late.
+	}
+
+	var attempt coord.AttemptID
+	rand.Read(attempt[:])
+	fingerprint := coord.Fingerprint(attempt) // It matches no request, so no plain write adopts the seal's version.
+	pause := backoff.Backoff{First: time.Millisecond, Limit: maxPause}
+	for {
+		record, store, err := e.ReserveRecord(ctx, request, fingerprint, attempt, sealLease)
+		reserved := err == nil && record.State == coord.RecordReserved && record.Attempt == attempt
+		if reserved && !seals {
+			return coord.IdempotencyRecord{}, store.Release(ctx, request, attempt)
+		}
+		if reserved {
+			seal := coord.Head{Timestamp: e.Cluster.Clock.Wall().UnixNano(), Writer: coord.Writer{ID: sealWriter}}
+			record, err = store.AssignVersion(ctx, request, fingerprint, attempt, seal, nil)
+		}
+		if err != nil || record.State >= coord.RecordAssigned {
+			return record, err
+		}
+
+		// Another attempt has the reservation, or this one's has expired.
+		if !backoff.Sleep(ctx, pause.Next()) {
+			return coord.IdempotencyRecord{}, fmt.Errorf("%w: %w",
+				coord.ErrIdempotencyUnavailable, cluster.AbandonError(ctx))
+		}
+	}
+}
+
+// runPlain runs a write outside a transaction.
+func (w *keyWrite) runPlain() (coord.UpdateResult, error) {
+	result, err := w.plain()
+	failure, _ := errors.AsType[*coord.WriteError](err)
+	if errors.Is(err, coord.ErrBecameUnique) && failure.Outcome == coord.InDoubt {
+		// The record has a version that may no longer be sent, so every further retry would fail likewise.
+		return result, coord.Failed(coord.InDoubt, errUnfinishedAttempt)
+	}
+	return result, err
+}
+
+// writePlainly is StartPlainWrite, but waits for the result.
+func (e *Enforcer) writePlainly(ctx context.Context, req coord.WriteRequest) (coord.UpdateResult, error) {
+	w := writeWaiter{done: make(chan struct{})}
+	e.StartPlainWrite(ctx, req, &w)
+	<-w.done
+	r := &w.result
+	return coord.UpdateResult{
+		Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Duplicate: r.Duplicate, Change: r.Change,
+	}, w.err
+}
+
+// writeWaiter receives the result of a write.
+type writeWaiter struct {
+	done   chan struct{}
+	result coord.WriteResult
+	err    error
+}
+
+// Written implements coord.Waiter.
+func (w *writeWaiter) Written(result coord.WriteResult, err error) {
+	w.result = result
+	w.err = err
+	close(w.done)
+}
+
+// Found implements coord.Waiter, and is never called.
+func (*writeWaiter) Found(coord.ReadResult, error) {}
