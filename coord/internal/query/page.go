@@ -113,7 +113,7 @@ func (p *page) fill(ctx context.Context, next source) (coord.QueryPage, error) {
 		}
 
 		taken, err := p.take(ctx, s.candidates)
-		if err = cmp.Or(p.fault, err); err != nil {
+		if err != nil {
 			return coord.QueryPage{}, err
 		}
 		switch {
@@ -148,13 +148,16 @@ func (p *page) endAfter(name string) coord.QueryPage {
 func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err error) {
 	for i := range candidates {
 		c := &candidates[i]
-		for c.state == unread { // A value that is larger than expected needs a second read.
+		for c.state == unread && p.fault == nil { // A value that is larger than expected needs a second read.
 			if !p.fits(c) || (i > 0 && p.exhausted()) {
 				return i, nil
 			}
 			if err := p.read(ctx, p.nextReads(candidates[i:])); err != nil {
 				return i, err
 			}
+		}
+		if p.fault != nil {
+			return i, p.fault // The groups that have caused the fault may be too large to build.
 		}
 		if c.state == rejected {
 			continue
@@ -167,7 +170,7 @@ func (p *page) take(ctx context.Context, candidates []candidate) (taken int, err
 			return i + 1, nil
 		}
 	}
-	return len(candidates), nil
+	return len(candidates), p.fault
 }
 
 // fits reports whether the page has room for a candidate. That spares the read of a value which is too large.
@@ -186,7 +189,7 @@ func (p *page) add(c *candidate) {
 		p.names = append(p.names, c.name)
 	}
 	if p.Count {
-		p.fault = cmp.Or(p.fault, p.countInGroups(&c.groups))
+		p.fault = p.countInGroups(&c.groups)
 		return
 	}
 	if p.Values {
@@ -209,8 +212,8 @@ func (p *page) trust(c *candidate, value []byte) {
 
 func (p *page) accept(c *candidate, value []byte) {
 	c.state = matching
-	if p.groups() {
-		p.fault = cmp.Or(p.fault, p.noteGroups(c))
+	if p.groups() && p.fault == nil {
+		p.fault = p.noteGroups(c)
 	}
 	if p.returnsValues() {
 		c.value = value
