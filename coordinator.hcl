@@ -292,6 +292,11 @@ consistency {
   # until a majority has the value, because that makes reads linearizable. If false,
   # it waits up to 400 ms for the others.
   repair_async = true
+
+  # Whether a coordinator that reaches neither the metadata store nor a majority of
+  # the storage nodes still serves the level "one". It then misses the revocations,
+  # unique indexes and changes of tenants that are made meanwhile.
+  serve_when_isolated = false
 }
 
 # The cache of tenants.

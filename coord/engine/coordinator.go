@@ -87,10 +87,10 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Identity: o.Identity, NodeID: o.NodeID, Metadata: o.Metadata, RemoteStore: o.RemoteStore, Connect: o.Connect,
 		Seeds: o.Seeds, LastTopology: o.LastTopology, KeepTopology: o.KeepTopology, Ownership: o.checker(),
 		Zone: o.Zone, Version: o.Version, Supports: o.Supports, GRPCAddress: o.GRPCAddress, OpsAddress: o.OpsAddress,
-		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), MaxClockOffset: o.MaxClockOffset,
-		IdempotencyTTL: o.IdempotencyTTL,
-		TenantTTL:      o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,
-		Tokens: o.Tokens, GapRun: o.GapRun, Wall: o.Wall, Events: o.Events,
+		OperationTimeout: max(o.WriteTimeout, o.ReadTimeout), ReadTimeout: o.ReadTimeout,
+		MaxClockOffset: o.MaxClockOffset, IdempotencyTTL: o.IdempotencyTTL,
+		TenantTTL: o.TenantTTL, TenantCacheSize: o.TenantCacheSize, TopologyInterval: o.TopologyInterval,
+		Tokens: o.Tokens, ServeWhenIsolated: o.ServeWhenIsolated, GapRun: o.GapRun, Wall: o.Wall, Events: o.Events,
 	})
 	if err != nil {
 		return nil, err
@@ -125,7 +125,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
 		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
-		Permit: state.Tenants.ResolvePermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
+		Permit: state.Tenants.AwaitPermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
 	})
 	c.Queries = &query.Runner{Cluster: state, List: c.Keys, Settle: transactions.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}

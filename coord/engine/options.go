@@ -50,6 +50,9 @@ type Options struct {
 	// AwaitRepair makes a read wait until all stale replicas found are repaired,
 	// not only until a majority is up to date.
 	AwaitRepair bool
+	// ServeWhenIsolated lets a coordinator that reaches neither the metadata store nor a majority of the nodes serve
+	// the level One, with the tenants, revocations and indexes that it knows.
+	ServeWhenIsolated bool
 	// MaxClockOffset is how far ahead of the wall clock a version may be. A higher offset indicates a broken clock.
 	// The default is coord.DefaultMaxClockOffset.
 	MaxClockOffset time.Duration

@@ -172,6 +172,7 @@ func (b *block) consistency(c *engine.Options) {
 		async := !c.AwaitRepair
 		b.boolean(&async, "repair_async")
 		c.AwaitRepair = !async
+		b.boolean(&c.ServeWhenIsolated, "serve_when_isolated")
 	})
 }
 

@@ -186,6 +186,12 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 		}
 	}
 
+	if c.Method.confirmsToken {
+		if err := g.confirmToken(ctx, c.Caller); err != nil {
+			return err
+		}
+	}
+
 	c.ctx = c.newContext(ctx)
 	return g.handleInTime(&c.ctx, c, handle)
 }

@@ -19,6 +19,8 @@ type Engine struct {
 	Transactions Transactions
 	Tenants      Tenants
 	Records      TenantRecords // Records may be nil. The Gate then notices a changed tenant only in a request.
+	// ConfirmTokens fails if the coordinator may have missed a revocation. It may be nil.
+	ConfirmTokens func(context.Context) error
 	// Keys returns a page of a tenant's keys.
 	Keys func(context.Context, coord.KeysRequest) (coord.KeysPage, error)
 	// Query returns a page of the keys whose values meet some conditions.

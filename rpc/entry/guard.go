@@ -16,6 +16,18 @@ import (
 
 var errTokenRevoked = fmt.Errorf("%w: %w", errUnauthenticated, auth.ErrRevoked)
 
+// confirmToken fails if the caller's token was revoked, or if the coordinator is cut off and cannot tell.
+func (g *Gate) confirmToken(ctx context.Context, c *Caller) error {
+	confirm := g.engine().ConfirmTokens
+	if c == nil || confirm == nil {
+		return nil
+	}
+	if err := confirm(ctx); err != nil {
+		return err
+	}
+	return c.StillValid()
+}
+
 // roleGuard is the guard of a request that a role permits. The role outlasts the loss of some of the token's tenants.
 type roleGuard struct{ caller *Caller }
 

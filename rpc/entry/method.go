@@ -29,6 +29,9 @@ type Method struct {
 	// metadataOnly is set if the response has no key or value of any tenant. Such a method is not in the audit log
 	// if it is readOnly, and its stream gets no entry in advance. By default, a role is assumed to reveal data.
 	metadataOnly bool
+	// confirmsToken is set if a coordinator that may have missed a revocation refuses the method. The engine does that
+	// for all methods that reach keys. The status and the repairs of a cluster must work regardless.
+	confirmsToken bool
 }
 
 // These methods are the kinds of requests for single keys.
@@ -100,12 +103,14 @@ var methods = slices.Concat(
 		{Name: "RecordBackup", Operation: OperationAdmin, access: accessAdmin, roles: backupRoles},
 		{Name: "AddStorageNode", Operation: OperationAdmin, access: accessJoin},
 	},
-	Method{Operation: OperationRead, access: accessTenant, readOnly: true}.named("ListLeases", "ListHotKeys"),
+	Method{Operation: OperationRead, access: accessTenant, readOnly: true, confirmsToken: true}.named(
+		"ListLeases", "ListHotKeys"),
 	Method{Operation: OperationRead, access: accessTenant, readOnly: true, longRunning: true}.named(
 		"WatchLease", "ScanKeys"),
 	Method{Operation: OperationAdmin, access: accessAdmin}.named(
-		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "RemoveStorageNode",
-		"AcceptOlderDisks", "RecoverMetadata", "ApplyZones", "CancelMigration", "FinishUpgrade",
+		"RemoveStorageNode", "AcceptOlderDisks", "RecoverMetadata", "CancelMigration"),
+	Method{Operation: OperationAdmin, access: accessAdmin, confirmsToken: true}.named(
+		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "ApplyZones", "FinishUpgrade",
 		"SwitchIdempotencyStore", "RevokeTokens", "SetTenant", "CreateIndex", "DeleteIndex"),
 	readsMetadata(accessAdmin, nil).named("ListRevocations", "PlanNodeChange"),
 	readsMetadata(accessTenantOrAdmin, observerRoles).named("GetTenant", "GetTenantLimits"),

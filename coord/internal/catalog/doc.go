@@ -13,7 +13,7 @@
 //   - Records only move forward: a tenant is removed by a later record that says so,
 //     never by absence.
 //   - The revocations of access tokens are read again after a tenant was first seen (Revocations.Cover), and at
-//     least every 5 s while the store or a majority responds (Revocations.Await).
+//     least every 5 s. Otherwise no token leads to keys (Revocations.Current).
 //
 // Tenant "shop" is created, and nodes A and B store its record. Last night's dump
 // replaces the store. Any majority of {A,B,C} includes A or B, so the next change finds

@@ -40,7 +40,8 @@ type revocationLease struct {
 	stop   context.CancelFunc
 	shared singleflight.Group
 
-	since atomic.Pointer[time.Time] // since is when the lease began, or nil before the first reading.
+	since  atomic.Pointer[time.Time] // since is when the lease began, or nil before the first reading.
+	failed atomic.Pointer[time.Time] // failed is when a refresh has last found nobody to ask, or nil.
 
 	mu        sync.Mutex
 	sightings map[string]sighting // sightings has the newest tenant of each id.
@@ -76,6 +77,14 @@ func (l *revocationLease) used() time.Duration {
 	return leaseTime
 }
 
+// idle returns the time since the coordinator has last read the revocations, or has tried to.
+func (l *revocationLease) idle() time.Duration {
+	if failed := l.failed.Load(); failed != nil {
+		return min(l.used(), l.age(*failed))
+	}
+	return l.used()
+}
+
 // sight returns the number of a tenant's first sighting.
 func (l *revocationLease) sight(r coord.TenantRecord) uint64 {
 	l.mu.Lock()
@@ -105,17 +114,10 @@ func (l *revocationLease) begin() reading {
 // finish records a successful reading. The lease counts from its start, because the process may have paused since.
 func (l *revocationLease) finish(r reading) {
 	l.mu.Lock()
-	l.covered = max(l.covered, r.sighted)
-	l.mu.Unlock()
-	l.renew(r.began)
-}
-
-// renew lets the lease begin at a time, unless it has begun later.
-func (l *revocationLease) renew(since time.Time) {
-	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.age(since) <= l.used() {
-		l.since.Store(&since)
+	l.covered = max(l.covered, r.sighted)
+	if l.age(r.began) <= l.used() {
+		l.since.Store(&r.began)
 	}
 }
 
@@ -149,29 +151,45 @@ func (l *revocationLease) readOnce() error {
 	case l.age(r.began) > refreshTimeout+pauseSlack:
 		// The process was paused, so the timeout says nothing about the nodes and the store.
 	default:
-		// Refusing to serve would stop the level one in a region that is cut off, and lock operators out of a repair.
-		l.renew(l.wall())
+		l.failed.Store(new(l.wall()))
 	}
 	return err
 }
 
 // Await returns at once while the lease on the revocations lasts. Otherwise it waits for a refresh, which all callers
-// share. If neither the store nor a majority of the nodes responds, the known revocations get another lease.
+// share. After a recent failure, Await does not wait, so that operators can see the status and repair the cluster.
+// All other requests need Current or Confirm.
 func (v Revocations) Await() {
 	l := &v.Catalog.lease
 	for range maxRefreshes {
-		if l.used() < leaseTime {
+		if l.idle() < leaseTime {
 			return
 		}
 		_ = l.refresh(l.life) // The lease shows the result.
 	}
 }
 
+// Current reports whether the lease on the revocations lasts.
+func (v Revocations) Current() bool { return v.Catalog.lease.used() < leaseTime }
+
+// Confirm returns nil once the lease on the revocations lasts. It fails with coord.ErrNoQuorum if neither the store nor
+// a majority of the nodes responds before ctx ends.
+func (v Revocations) Confirm(ctx context.Context) error {
+	for refreshes := 0; !v.Current(); refreshes++ {
+		if refreshes == maxRefreshes || ctx.Err() != nil {
+			return fmt.Errorf("this coordinator is cut off, and cannot tell whether a token was revoked: %w",
+				errNoRecords)
+		}
+		_ = v.Catalog.lease.refresh(ctx) // The lease shows the result.
+	}
+	return nil
+}
+
 // Keep renews the lease while the polls of the nodes fail, until ctx ends. So only a pause makes requests wait.
 func (v Revocations) Keep(ctx context.Context) {
 	l := &v.Catalog.lease
-	for backoff.Sleep(ctx, max(renewAfter-l.used(), retryMin)) {
-		if l.used() >= renewAfter {
+	for backoff.Sleep(ctx, max(renewAfter-l.idle(), retryMin)) {
+		if l.idle() >= renewAfter {
 			_ = l.refresh(ctx) // The refresh reports its error.
 		}
 	}

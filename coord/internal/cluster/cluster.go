@@ -26,6 +26,8 @@ type Options struct {
 	Tokens      bool
 	Connect     func(coord.StorageNode) (coord.Replica, error)
 
+	ServeWhenIsolated bool
+
 	Ownership    *ownership.Checker
 	Seeds        []coord.StorageNode
 	LastTopology coord.Topology
@@ -40,6 +42,7 @@ type Options struct {
 	// OperationTimeout is the longest timeout of an operation. The connection to a
 	// former member stays open that long.
 	OperationTimeout time.Duration
+	ReadTimeout      time.Duration
 	MaxClockOffset   time.Duration
 	IdempotencyTTL   time.Duration
 	TenantTTL        time.Duration

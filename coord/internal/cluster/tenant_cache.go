@@ -19,7 +19,7 @@ import (
 
 // Tenants reads and changes tenants, and caches a limited number of tenants for a limited time.
 // Concurrent requests for a tenant share one load. While neither the metadata store nor a majority of the nodes
-// responds, outdated tenants stay in use, except for writes at quorum (see Permit).
+// responds, outdated tenants stay in use for background work, but lead no request to keys (see Permit).
 // Tenants is safe for concurrent use.
 type Tenants struct {
 	catalog     *catalog.Catalog
@@ -56,7 +56,7 @@ type cachedTenant struct {
 	freshUntil  atomic.Int64  // freshUntil is a protocol.Instant.
 	leasedUntil atomic.Int64  // leasedUntil is the end of the lease that the load itself has given.
 	changes     atomic.Uint64 // changes is the invalidation counter (Tenants.changes) when the tenant's load began.
-	// confirmedUntil is the end of the load's lease for writes at quorum, which extend never prolongs.
+	// confirmedUntil is the end of the load's lease for a Permit, which extend never prolongs.
 	confirmedUntil protocol.Instant
 }
 

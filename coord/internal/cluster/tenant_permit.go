@@ -13,24 +13,26 @@ import (
 	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
+	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// Permit says whether a client may change a tenant's keys. Every write, update and transaction begins with one.
+// Permit lets a request reach a tenant's keys. Every read, write, update and transaction begins with one.
 //
-// The invariant: a write at quorum is acknowledged only within the write timeout after the end of a lease under which
-// the tenant was not frozen. Tenants.SetTenant outwaits both. The time that Tenants.extend adds is no such lease.
-// Likewise, a View that is loaded after a Permit with a lease has every unique index whose declaration waits no longer.
+// The invariant: a request begins only under a lease on the catalog, so it misses no deletion, revocation or unique
+// index that anybody has outwaited. A write is acknowledged only within the write timeout after the end of a lease
+// under which the tenant was not frozen, and Tenants.SetTenant outwaits both. Options.ServeWhenIsolated waives the
+// lease for the level coord.One.
 type Permit struct {
 	View   *View
 	Tenant *coord.Tenant
-	// Refusal is why clients may not change keys, or nil. The tenant is frozen, or nobody confirms that it is not.
+	// Refusal is why clients may not change keys, or nil.
 	Refusal error
-	// LeaseEnd is the latest start of the write timeout. It is after the request for the Permit, or 0 without a limit.
+	// LeaseEnd is the latest start of the write timeout. It is after the request for the Permit, or 0 without a lease.
 	LeaseEnd protocol.Instant
 }
 
-var errUnconfirmed = fmt.Errorf("%w: neither the metadata store nor a majority of the storage nodes confirms "+
-	"that the tenant accepts writes", coord.ErrNoQuorum)
+var errUnconfirmed = fmt.Errorf("%w: this coordinator is cut off: neither the metadata store nor a majority of the "+
+	"storage nodes confirms its copy of the tenant", coord.ErrNoQuorum)
 
 // refusalOf returns coord.ErrTenantFrozen for a frozen tenant, or nil.
 func refusalOf(tenant *coord.Tenant) error {
@@ -52,101 +54,170 @@ func (t *Tenants) withLease(id string) (*cachedTenant, protocol.Instant) {
 	return cached, max(polled, cached.confirmedUntil)
 }
 
-// Permit is Ready for a change of keys. Without needsLease, an outdated tenant may decide.
-// If Permit reports false, AwaitPermit has the result.
-func (t *Tenants) Permit(ctx context.Context, id string, needsLease bool) (Permit, bool) {
+func (t *Tenants) needsLease(level coord.Level) bool {
+	return level != coord.One || !t.options.ServeWhenIsolated
+}
+
+// Ready returns a cached tenant and the current View, and reports whether a read may use them: they are under a lease,
+// fit each other (View.Serves), and the guard of ctx agrees. Ready never waits. If it reports false, Await has the
+// tenant or the error.
+func (t *Tenants) Ready(ctx context.Context, id string) (*View, *coord.Tenant, bool) {
+	p, ok := t.ready(ctx, id, coord.One)
+	return p.View, p.Tenant, ok
+}
+
+// Await is like Ready, but loads what it lacks. due is the deadline, or zero for no deadline.
+func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (*View, *coord.Tenant, error) {
+	p, err := t.await(ctx, id, coord.One, due, t.options.ReadTimeout)
+	return p.View, p.Tenant, err
+}
+
+// Permit is Ready for a change of keys at a level. If Permit reports false, AwaitPermit has the result.
+func (t *Tenants) Permit(ctx context.Context, id string, level coord.Level) (Permit, bool) {
+	p, ok := t.ready(ctx, id, level)
+	if ok {
+		p.Refusal = refusalOf(p.Tenant)
+	}
+	return p, ok
+}
+
+// AwaitPermit is Await for a change of keys at a level.
+func (t *Tenants) AwaitPermit(ctx context.Context, id string, level coord.Level, due time.Time) (Permit, error) {
+	p, err := t.await(ctx, id, level, due, t.options.OperationTimeout)
+	if err == nil {
+		p.Refusal = refusalOf(p.Tenant)
+	}
+	return p, err
+}
+
+// ready returns a Permit without its Refusal, and reports whether there is one without a wait.
+func (t *Tenants) ready(ctx context.Context, id string, level coord.Level) (p Permit, ok bool) {
 	cached, leaseEnd := t.withLease(id)
 	now := t.clock.Now()
-	if cached == nil || !t.freshAt(cached, now) || (needsLease && now >= leaseEnd) {
+	if cached == nil || !t.freshAt(cached, now) {
 		return Permit{}, false
+	}
+	if t.needsLease(level) {
+		if now >= leaseEnd || !t.knowsRevocations() {
+			return Permit{}, false
+		}
+		p.LeaseEnd = leaseEnd
 	}
 	t.onLookup(true)
 
-	p := Permit{View: t.view.Load(), Tenant: cached.tenant, Refusal: refusalOf(cached.tenant)}
-	if needsLease {
-		p.LeaseEnd = leaseEnd
-	}
+	p.View = t.view.Load()
+	p.Tenant = cached.tenant
 	return p, p.View.Serves(p.Tenant) && guard.Of(ctx).Check(p.Tenant) == nil
 }
 
-// AwaitPermit is Await for a change of keys. It waits as long for the confirmation of a lease as a write would wait for
-// its replicas.
-func (t *Tenants) AwaitPermit(ctx context.Context, id string, needsLease bool, due time.Time) (Permit, error) {
-	asked := t.clock.Now()
-	p, err := t.unconfirmedPermit(ctx, id, due)
-	if err != nil || !needsLease || p.Refusal != nil {
-		return p, err
-	}
-
-	patience := t.options.OperationTimeout
-	if !due.IsZero() {
-		patience = min(patience, time.Until(due)-protocol.ResponseMargin)
-	}
-	p.LeaseEnd, p.Refusal = t.confirmWritable(ctx, id, asked, patience)
-	return p, nil
-}
-
-// ResolvePermit returns a Permit under a lease for a transaction, and waits if necessary. The wait leaves half of the
-// time until due, the transaction's deadline, because a transaction can still read after a refusal.
-func (t *Tenants) ResolvePermit(ctx context.Context, id string, due time.Time) (Permit, error) {
-	if p, ok := t.Permit(ctx, id, true); ok {
+// await returns a Permit without its Refusal. It fails if the guard of ctx refuses the tenant, or if nobody gives a
+// lease within its patience.
+func (t *Tenants) await(
+	ctx context.Context, id string, level coord.Level, due time.Time, patience time.Duration,
+) (_ Permit, err error) {
+	defer panics.Catch(&err) // Asynchronous requests start a goroutine for this wait.
+	if p, ok := t.ready(ctx, id, level); ok {
 		return p, nil
 	}
-	ctx, cancel := context.WithDeadline(ctx, due)
-	defer cancel()
-
 	asked := t.clock.Now()
-	p, err := t.unconfirmedPermit(ctx, id, time.Time{})
-	if err != nil || p.Refusal != nil {
-		return p, err
+	if !due.IsZero() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, due)
+		defer cancel()
 	}
 
-	patience := min(t.options.OperationTimeout, time.Until(due)/2)
-	p.LeaseEnd, p.Refusal = t.confirmWritable(ctx, id, asked, patience)
-	return p, nil
-}
+	for {
+		p := Permit{View: t.view.Load()}
+		t.applyResizes(id, &p.View.Topology)
+		p.Tenant, err = t.Cached(ctx, id, p.View.Topology.TenantsEpoch)
+		if err == nil && t.needsLease(level) {
+			p.Tenant, p.LeaseEnd, err = t.confirm(ctx, id, asked, patience)
+		}
+		if err != nil {
+			return Permit{}, err
+		}
+		// The guard comes after the lease, which may have brought a revocation.
+		if err := guard.Of(ctx).Check(p.Tenant); err != nil {
+			return Permit{}, err
+		}
+		if t.view.Load() != p.View {
+			continue // A newer topology came with the tenant or with the lease.
+		}
+		if p.View.Serves(p.Tenant) {
+			return p, nil
+		}
 
-// unconfirmedPermit returns a Permit without a lease, from a tenant that may be outdated.
-func (t *Tenants) unconfirmedPermit(ctx context.Context, id string, due time.Time) (Permit, error) {
-	v, tenant, err := t.Await(ctx, id, due)
-	if err != nil {
-		return Permit{}, err
+		// The tenant's replication factor does not fit this coordinator's ring, so the topology is reloaded.
+		if err := t.refreshView(ctx); err != nil {
+			return Permit{}, err
+		}
+		if t.view.Load() == p.View {
+			return Permit{}, fmt.Errorf("%w: tenant %q belongs to epoch %d, but the known topology to epoch %d",
+				coord.ErrMetadataUnavailable, id, p.Tenant.Since, p.View.Topology.Epoch)
+		}
 	}
-	return Permit{View: v, Tenant: tenant, Refusal: refusalOf(tenant)}, nil
 }
 
-// confirmWritable returns the end of a lease on a tenant that lasts beyond asked, and the refusal of writes, if any.
-// Like a write, it waits for silent nodes until its patience ends, and for unreachable ones for protocol.RetryLimit.
-func (t *Tenants) confirmWritable(
+// confirm returns a tenant with a lease that lasts beyond asked, and the lease's end. Like a write, it waits for silent
+// nodes until its patience ends, and for unreachable ones for protocol.RetryLimit.
+func (t *Tenants) confirm(
 	ctx context.Context, id string, asked protocol.Instant, patience time.Duration,
-) (protocol.Instant, error) {
+) (*coord.Tenant, protocol.Instant, error) {
+	if due, limited := ctx.Deadline(); limited {
+		patience = min(patience, time.Until(due)-protocol.ResponseMargin) // The caller should learn the cause.
+	}
 	waiting, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+	defer context.AfterFunc(t.life, cancel)()
 
 	for paused := time.Duration(0); ; {
 		// An attempt is short, because it may have joined calls that an outage has swallowed. The calls go on, so
 		// a later attempt profits from them if they were only slow.
 		attempt, cancel := context.WithTimeout(waiting, catalog.RenewalInterval)
 		tenant, leaseEnd, err := t.leaseBeyond(attempt, id, asked)
+		if err == nil {
+			err = t.confirmRevocations(attempt)
+		}
 		silent := attempt.Err() != nil
 		cancel()
 		switch {
 		case err == nil:
-			return leaseEnd, refusalOf(tenant)
+			return tenant, leaseEnd, nil
 		case errors.Is(err, coord.ErrTenantNotFound), paused >= protocol.RetryLimit:
-			return 0, err
+			return nil, 0, err
 		case !silent:
 			backoff.Sleep(waiting, protocol.PollMax)
 			paused += protocol.PollMax
 		}
 
 		if ctx.Err() != nil {
-			return 0, AbandonError(ctx)
+			return nil, 0, AbandonError(ctx)
 		}
 		if waiting.Err() != nil {
-			return 0, err
+			return nil, 0, err
 		}
 	}
+}
+
+// knowsRevocations reports whether the lease on the revocations lasts, or requests need no token.
+func (t *Tenants) knowsRevocations() bool {
+	return !t.options.Tokens || catalog.Revocations{Catalog: t.catalog}.Current()
+}
+
+func (t *Tenants) confirmRevocations(ctx context.Context) error {
+	if !t.options.Tokens {
+		return nil
+	}
+	return catalog.Revocations{Catalog: t.catalog}.Confirm(ctx)
+}
+
+// ConfirmTokens fails if the coordinator may have missed a revocation. It is for the requests that show or change
+// something without a Permit. The caller must check the token afterwards.
+func (t *Tenants) ConfirmTokens(ctx context.Context) error {
+	if t.options.ServeWhenIsolated {
+		return nil
+	}
+	return t.confirmRevocations(ctx)
 }
 
 // leaseBeyond makes one attempt to get a tenant with a lease that lasts beyond asked, and returns the lease's end.
@@ -182,9 +253,9 @@ func (t *Tenants) awaitContact(ctx context.Context) error {
 	select {
 	case <-renewed: // A poll or another renewal was faster.
 		return nil
-	case r := <-t.catalog.RenewContact(t.life, t.options.OperationTimeout/2): // The write needs the other half.
+	case r := <-t.catalog.RenewContact(t.life, t.options.OperationTimeout/2): // The request needs the rest.
 		if r.Err != nil {
-			return fmt.Errorf("no storage node confirms that the tenant accepts writes: %w", r.Err)
+			return fmt.Errorf("no storage node confirms this coordinator's copy of the tenant: %w", r.Err)
 		}
 		return nil
 	case <-ctx.Done():

@@ -9,10 +9,8 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/internal/catalog"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // Tenant reads a tenant from the metadata store or the nodes, or fails with ErrTenantNotFound. If neither responds,
@@ -133,60 +131,13 @@ func (v *View) Serves(t *coord.Tenant) bool {
 	return t.AsOf >= v.Topology.TenantsEpoch && t.Since <= v.Topology.Epoch
 }
 
-// Ready returns a cached tenant and the current View, and reports whether the two are usable together (View.Serves)
-// and the guard of ctx agrees. Ready never waits. If it reports false, Await has the tenant or the error.
-func (t *Tenants) Ready(ctx context.Context, id string) (*View, *coord.Tenant, bool) {
-	tenant, ok := t.ifFresh(id)
-	v := t.view.Load()
-	return v, tenant, ok && v.Serves(tenant) && guard.Of(ctx).Check(tenant) == nil
-}
-
 // Peek returns a tenant if it is cached and fresh.
 func (t *Tenants) Peek(id string) (*coord.Tenant, bool) { return t.ifFresh(id) }
 
 // Resolve returns the tenant that Await returns.
 func (t *Tenants) Resolve(ctx context.Context, id string) (*coord.Tenant, error) {
-	if _, tenant, ok := t.Ready(ctx, id); ok {
-		return tenant, nil
-	}
 	_, tenant, err := t.Await(ctx, id, time.Time{})
 	return tenant, err
-}
-
-// Await loads a tenant and a View that fits the tenant (View.Serves). due is the deadline, or zero for no deadline.
-// Await fails if the guard of ctx refuses the tenant.
-func (t *Tenants) Await(ctx context.Context, id string, due time.Time) (_ *View, _ *coord.Tenant, err error) {
-	defer panics.Catch(&err) // Asynchronous requests start a goroutine for this wait.
-	if !due.IsZero() {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, due)
-		defer cancel()
-	}
-	for {
-		v := t.view.Load()
-		t.applyResizes(id, &v.Topology)
-		tenant, err := t.Cached(ctx, id, v.Topology.TenantsEpoch)
-		if err != nil {
-			return nil, nil, err
-		}
-		if err := guard.Of(ctx).Check(tenant); err != nil {
-			return nil, nil, err
-		}
-		if v.Serves(tenant) {
-			return v, tenant, nil
-		}
-		if t.view.Load() != v {
-			continue // The tenant was read from the storage nodes, together with a newer topology.
-		}
-		// The tenant's replication factor does not fit this coordinator's ring, so the topology is reloaded.
-		if err := t.refreshView(ctx); err != nil {
-			return nil, nil, err
-		}
-		if now := t.view.Load(); now == v {
-			return nil, nil, fmt.Errorf("%w: tenant %q belongs to epoch %d, but the known topology to epoch %d",
-				coord.ErrMetadataUnavailable, id, tenant.Since, v.Topology.Epoch)
-		}
-	}
 }
 
 // CheckReplicationFactor returns ErrInvalidReplicationFactor unless there are enough

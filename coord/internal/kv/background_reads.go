@@ -87,23 +87,25 @@ func (x *Executor) StartTransfer(
 		return
 	}
 
-	v, t, ok := x.cluster.Tenants.Ready(ctx, tenant)
-	if !ok {
-		// Loading the tenant may block. The second start counts the read as in flight again.
-		x.cluster.InFlight.End()
-		go func() {
-			if _, _, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{}); err != nil {
-				w.Found(coord.ReadResult{}, err)
-				return
-			}
-			x.StartTransfer(ctx, tenant, key, options, w, charge)
-		}()
+	start := func(v *cluster.View, t *coord.Tenant) {
+		o := x.open(opRead, v, t, key, coord.Quorum, time.Time{})
+		o.waiter = w
+		o.meter = meter{requests: 1, charge: charge}
+		o.prepareRead(nil, options)
+		o.start()
+	}
+	if v, t, ok := x.cluster.Tenants.Ready(ctx, tenant); ok {
+		start(v, t)
 		return
 	}
 
-	o := x.open(opRead, v, t, key, coord.Quorum, time.Time{})
-	o.waiter = w
-	o.meter = meter{requests: 1, charge: charge}
-	o.prepareRead(nil, options)
-	o.start()
+	go func() { // Loading the tenant may block.
+		v, t, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{})
+		if err != nil {
+			x.cluster.InFlight.End()
+			w.Found(coord.ReadResult{}, err)
+			return
+		}
+		start(v, t)
+	}()
 }

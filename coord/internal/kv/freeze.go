@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -9,11 +8,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/term"
 )
-
-// needsLease reports whether a write must rule out a freeze. The level one also serves a minority, which cannot.
-func (x *Executor) needsLease(req *coord.WriteRequest) bool {
-	return cmp.Or(req.Level, x.options.DefaultLevel) != coord.One
-}
 
 // obeysFreeze reports whether an update is a client's write. A transaction has one cluster.Permit for all its steps.
 // The internal keys are leases, records and stored scripts.

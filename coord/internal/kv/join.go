@@ -16,7 +16,7 @@ func (x *Executor) Prepare(req coord.UpdateRequest) {
 	req.Update = func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
 	request := &protocol.UpdateRequest{Request: req, Gated: true, Callback: func(coord.UpdateResult, error) {}}
 
-	p, ok := x.cluster.Tenants.Permit(context.Background(), req.Tenant, false)
+	p, ok := x.cluster.Tenants.Permit(context.Background(), req.Tenant, coord.Quorum)
 	if !ok {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
@@ -50,6 +51,29 @@ func (x *Executor) checkRings(ctx context.Context) {
 // resume continues the operation with the newer ring, unless the operation has ended, and removes the reference that
 // awaitRing has added. The caller holds no lock.
 func (o *operation) resume() {
+	tenants := o.x.cluster.Tenants
+	o.mu.Lock()
+	id := o.tenantID
+	due := o.deadlineTime
+	o.mu.Unlock()
+	if v, t, ok := tenants.Ready(context.Background(), id); ok {
+		o.resumeWith(v, t)
+		return
+	}
+
+	// No cached tenant fits the newer ring, which may have changed the replication factor, so the tenant is loaded.
+	// That must not block the caller, which resumes the operations of all tenants.
+	go func() {
+		v, t, err := tenants.Await(context.Background(), id, due)
+		if err != nil {
+			o.abort(err)
+			return
+		}
+		o.resumeWith(v, t)
+	}()
+}
+
+func (o *operation) resumeWith(v *cluster.View, t *coord.Tenant) {
 	x := o.x
 	o.mu.Lock()
 	if o.responded() {
@@ -61,24 +85,6 @@ func (o *operation) resume() {
 		// here: a new call would carry a node's uptime from before the pause, and the node would reject it as too old.
 		o.step(func() { o.machine.Wake(now, &o.fx) })
 		o.leave()
-		return
-	}
-
-	v, t, ok := x.cluster.Tenants.Ready(context.Background(), o.tenantID)
-	if !ok {
-		// No cached tenant fits the newer ring, which may have changed the replication factor, so the tenant is loaded.
-		// That must not block the caller, which resumes the operations of all tenants.
-		id := o.tenantID
-		due := o.deadlineTime
-		o.mu.Unlock()
-		go func() {
-			_, _, err := x.cluster.Tenants.Await(context.Background(), id, due)
-			if err != nil {
-				o.abort(err)
-				return
-			}
-			o.resume()
-		}()
 		return
 	}
 

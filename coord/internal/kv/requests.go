@@ -20,11 +20,15 @@ func (x *Executor) StartWrite(ctx context.Context, req coord.WriteRequest, w coo
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
 	}
-	if p, ok := x.cluster.Tenants.Permit(ctx, req.Tenant, x.needsLease(&req)); ok {
+	if p, ok := x.cluster.Tenants.Permit(ctx, req.Tenant, x.levelOf(&req)); ok {
 		x.startWrite(ctx, &p, &req, w)
 		return
 	}
 	go x.awaitTenantOfWrite(ctx, req, w)
+}
+
+func (x *Executor) levelOf(req *coord.WriteRequest) coord.Level {
+	return cmp.Or(req.Level, x.options.DefaultLevel)
 }
 
 // begin counts a new operation as in flight, unless ctx has ended.
@@ -46,7 +50,7 @@ func (x *Executor) admit() error {
 
 // awaitTenantOfWrite loads a tenant that is not cached, and then starts the write.
 func (x *Executor) awaitTenantOfWrite(ctx context.Context, req coord.WriteRequest, w coord.Waiter) {
-	p, err := x.cluster.Tenants.AwaitPermit(ctx, req.Tenant, x.needsLease(&req), req.Deadline)
+	p, err := x.cluster.Tenants.AwaitPermit(ctx, req.Tenant, x.levelOf(&req), req.Deadline)
 	if err != nil {
 		x.cluster.InFlight.End()
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))

@@ -41,13 +41,9 @@ func (x *Executor) RunRound(
 func (x *Executor) openRound(
 	ctx context.Context, tenant string, names []string, options protocol.RoundOptions,
 ) (*operation, coord.CommitPath) {
-	v, t, ok := x.cluster.Tenants.Ready(ctx, tenant)
-	if !ok {
-		// The tenant may just have left the cache. If it is gone, the locks report that.
-		var err error
-		if v, t, err = x.cluster.Tenants.Await(ctx, tenant, time.Time{}); err != nil {
-			return nil, coord.PathUnavailable
-		}
+	v, t, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{})
+	if err != nil {
+		return nil, coord.PathUnavailable // If the tenant is gone, the locks report that.
 	}
 	if obstacle := v.RoundObstacle(t.ReplicationFactor); obstacle != coord.PathOneRound {
 		return nil, obstacle

@@ -115,15 +115,14 @@ func (x *Executor) startBatch(requests []*protocol.UpdateRequest) {
 	// The requests were admitted, so their operation runs even during a shutdown.
 	x.cluster.InFlight.Extend()
 	req := &requests[0].Request
-	needsLease := slices.ContainsFunc(requests, obeysFreeze)
-	if p, ok := x.cluster.Tenants.Permit(context.Background(), req.Tenant, needsLease); ok {
+	if p, ok := x.cluster.Tenants.Permit(context.Background(), req.Tenant, coord.Quorum); ok {
 		x.runBatch(&p, requests)
 		return
 	}
 
 	// Loading the tenant may block, and this goroutine may deliver the replies of all tenants.
 	go func() {
-		p, err := x.cluster.Tenants.AwaitPermit(context.Background(), req.Tenant, needsLease, req.Deadline)
+		p, err := x.cluster.Tenants.AwaitPermit(context.Background(), req.Tenant, coord.Quorum, req.Deadline)
 		if err != nil {
 			x.dropBatch(requests, err)
 			return

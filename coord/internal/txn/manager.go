@@ -57,8 +57,8 @@ type Options struct {
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
-	// Permit is cluster.Tenants.ResolvePermit.
-	Permit func(ctx context.Context, id string, due time.Time) (cluster.Permit, error)
+	// Permit is cluster.Tenants.AwaitPermit.
+	Permit func(ctx context.Context, id string, level coord.Level, due time.Time) (cluster.Permit, error)
 	// Scan is rangescan.Scanner.Scan.
 	Scan func(context.Context, rangescan.Request) (*rangescan.Span, error)
 	// EndClaims is rangescan.Scanner.EndClaims.

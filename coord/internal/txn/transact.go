@@ -112,7 +112,7 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 		return err
 	}
 	// The write timeout has begun already, and so before the end of the permit's lease.
-	permit, err := m.options.Permit(ctx, tx.Tenant, tx.Deadline)
+	permit, err := m.options.Permit(ctx, tx.Tenant, coord.Quorum, tx.Deadline)
 	if err != nil {
 		return tx.timedOut(err)
 	}

@@ -19,6 +19,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 		Query:   e.Queries.Query, Indexes: e.Indexes.Known, ChargeEntriesTo: e.KV.ChargeEntriesTo,
 		ChargeScansTo: e.Cluster.ChargeScansTo, WatchTenants: e.Watches.WatchTenants,
 		ChargeSearchesTo: e.Transactions.ChargeSearchesTo, PageSecret: e.PageSecret,
+		ConfirmTokens: e.Tenants.ConfirmTokens,
 	}
 }
 

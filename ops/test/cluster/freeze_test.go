@@ -85,9 +85,9 @@ var freezeStopsCutOffCoordinator = scenario{cluster.Config{Nodes: 5}, func(c *cl
 	setFrozen(c, true)
 	expectRefusals(c, writeEachWay(c, co.Engine(), "k", ""), coord.ErrNoQuorum, coord.NotApplied)
 	_, err := co.Engine().Transactions.Read(c.Context(), coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
-	c.Must(err)
+	expectError(c, "a read", err, coord.ErrNoQuorum)
 	_, err = co.Engine().Transactions.Transact(c.Context(), cluster.Transaction([]string{"k"}, nil, noChanges))
-	c.Must(err)
+	expectError(c, "a transaction that only reads", err, coord.ErrNoQuorum)
 }}
 
 func noChanges(cluster.Values) cluster.Values { return nil }

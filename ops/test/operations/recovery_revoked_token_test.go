@@ -43,10 +43,11 @@ type guarded struct {
 
 func needTokens(o *engine.Options) { o.Tokens = true }
 
-func runGuarded(t *testing.T, test func(guarded)) {
+func runGuarded(t *testing.T, test func(guarded), options ...option) {
 	inWorld(t, cluster.Config{Latency: 100 * time.Microsecond}, func(w world) {
 		w.found()
-		g := guarded{world: w, co: w.start(needTokens, func(o *engine.Options) { o.WriteTimeout = writeTimeout })}
+		options := append(options, needTokens, func(o *engine.Options) { o.WriteTimeout = writeTimeout })
+		g := guarded{world: w, co: w.start(options...)}
 		file := filepath.Join(w.t.TempDir(), "secret")
 		w.Must(os.WriteFile(file, []byte(tokenSecret), 0o600))
 		verifier, err := auth.New(auth.Options{Keys: []auth.Key{{ID: "only", Algorithm: "HS256", File: file}}})
@@ -348,14 +349,67 @@ func TestGuard_PauseDuringAReadOfRevocationsIsNoOutage(t *testing.T) {
 	})
 }
 
-func TestGuard_CoordinatorThatIsCutOffServesWithTheRevocationsThatItKnows(t *testing.T) {
+// isolate leaves the coordinator only the node on its own machine.
+func (g guarded) isolate(reach cluster.Reach) {
+	g.cutOff(reach)
+	g.reach(cluster.Up, g.Node("n1"))
+}
+
+func TestGuard_CoordinatorThatIsCutOffShowsNoKeys(t *testing.T) {
+	atOne := map[string]request{
+		"read": requests["read"],
+		"write": {"WriteKeyValue", func(ctx context.Context, g guarded) error {
+			write := planted()
+			write.Consistency = "one"
+			_, err := g.gate.Write(ctx, write)
+			return err
+		}},
+		"busy keys": {"ListHotKeys", func(ctx context.Context, g guarded) error {
+			_, err := g.admin.ListHotKeys(ctx, &pb.ListHotKeysRequest{TenantId: cluster.Tenant})
+			return err
+		}},
+	}
+	for name, r := range atOne {
+		t.Run(name, func(t *testing.T) {
+			runGuarded(t, func(g guarded) {
+				token := g.customer()
+				g.Must(g.serve(token, r))
+				g.isolate(cluster.Silent)
+				g.Coordinators[0].Route(g.Node("n1")).Set(cluster.Silent) // The node must not tell of the revocation.
+				g.revokeSubject()
+				time.Sleep(5 * time.Second)
+				if err := g.serve(token, r); !errors.Is(err, coord.ErrNoQuorum) {
+					g.Errorf("the revoked token gets %v", err)
+				}
+
+				// A request that waits for the end of the cut must not pass with its earlier check.
+				time.AfterFunc(time.Second, func() { g.cutOff(cluster.Up) })
+				if err := g.serve(token, r); err == nil {
+					g.Errorf("the revoked token passes at the end of the cut")
+				}
+				time.Sleep(2 * time.Second)
+				g.Must(g.serve(g.customer(), r))
+			})
+		})
+	}
+}
+
+func TestGuard_CoordinatorThatIsCutOffAcceptsTokensForItsStatus(t *testing.T) {
+	runGuarded(t, func(g guarded) {
+		g.isolate(cluster.Silent)
+		time.Sleep(10 * time.Second)
+		status := request{"GetStatus", func(context.Context, guarded) error { return nil }}
+		g.Must(g.serve(g.token("roles", auth.AdminRole), status))
+	})
+}
+
+func TestGuard_IsolatedCoordinatorServesIfItIsToldTo(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Silent, cluster.Rejected} {
 		t.Run(fmt.Sprint(reach), func(t *testing.T) {
 			runGuarded(t, func(g guarded) {
 				token := g.customer()
 				g.Must(g.serve(token, requests["read"]))
-				g.cutOff(reach)
-				g.reach(cluster.Up, g.Node("n1"))
+				g.isolate(reach)
 				serveFor := func(d time.Duration) {
 					for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(300 * time.Millisecond) {
 						began := time.Now()
@@ -372,7 +426,7 @@ func TestGuard_CoordinatorThatIsCutOffServesWithTheRevocationsThatItKnows(t *tes
 				g.suspend(time.Minute)
 				g.Must(g.serve(g.token("roles", auth.AdminRole), explain))
 				serveFor(10 * time.Second)
-			})
+			}, func(o *engine.Options) { o.ServeWhenIsolated = true })
 		})
 	}
 }
