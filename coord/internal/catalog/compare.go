@@ -142,15 +142,29 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 
 // consult asks the nodes of the newest known topology before that topology is written back to the metadata store.
 // The write gives the topology a higher version, which would hide a later topology that only the nodes have.
+// So consult needs a majority of them.
 func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) error {
 	k.known.merge(stored)
 	k.consulted = k.known.topology.ID()
 	r, err := c.copies.exchange(ctx, everything, k.known.clone(), p)
-	if err == nil {
-		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
+	if err != nil {
+		return err
 	}
-	return err
+
+	k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
+	if k.known.topology.ID() != k.consulted {
+		return nil // The nodes of the newer topology are asked next.
+	}
+	if have, need := r.count(&k.known.topology, true, answered); have < need {
+		return c.memory.diverge(fmt.Errorf("%w: it has gone back in time, and only %d of the %d storage nodes that "+
+			"are needed to restore it respond; start the nodes that are down, or name those that are left in: "+
+			"coordinator recover HOST:PORT", coord.ErrDiverged, have, need))
+	}
+	return nil
 }
+
+// answered reports whether a node has said which topology it has.
+func answered(r *reply) bool { return r.err == nil || errors.Is(r.err, coord.ErrFenced) }
 
 // absorb adds the nodes' replies in r to k.known. The metadata store's epoch is disputed if two different rings have
 // that epoch, or if a node has seen a higher epoch without a topology. epoch is then the highest epoch of any node.
@@ -206,8 +220,7 @@ func (k *comparison) winner(r *round) *coord.Topology {
 	for _, t := range candidates {
 		ring := t.ID()
 		have, need := r.count(t, true, func(r *reply) bool {
-			return (r.err == nil || errors.Is(r.err, coord.ErrFenced)) &&
-				r.TopologyID.Epoch == ring.Epoch && !r.TopologyID.Conflicts(ring)
+			return answered(r) && r.TopologyID.Epoch == ring.Epoch && !r.TopologyID.Conflicts(ring)
 		})
 		if t.Epoch == r.stored.topology.Epoch && have >= max(need, 1) {
 			newest, _ := newestOf(slices.DeleteFunc(candidates, func(o *coord.Topology) bool {

@@ -65,15 +65,16 @@ func (c *Catalog) admit(
 
 // SetTopology stores a topology change, and succeeds once a majority of the members has the change too
 // (but see exempt).
-// Without a majority, the error wraps a *coord.QuorumError. A new epoch or an ordinary new migration is then
-// normally not stored at all. Any other change is stored and reaches the nodes later.
+// Without a majority, the error wraps a *coord.QuorumError. The change is then normally not stored at all, but a
+// forced removal is, and reaches the nodes later.
 func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) error {
 	seen := c.memory.recall(onlyTopology).topology
 	needsMajority := !exempt(&seen, &step.Next)
-	// The forced removal of a member is stored first, because several removals together may restore a majority.
-	queues := needsMajority && topology.Unfinished(&step.Next, func(m *coord.Migration) bool {
-		return seen.Migration(m.ID) == nil && !topology.Rebuilds(m)
-	}) != nil
+	// A store that has gone back in time would give the change a version that hides a later change on the nodes. But
+	// the forced removal of a member is stored first, because several removals together may restore a majority.
+	confirmsFirst := needsMajority && topology.Unfinished(&step.Next, func(m *coord.Migration) bool {
+		return seen.Migration(m.ID) == nil && topology.Rebuilds(m)
+	}) == nil
 
 	// Before a new epoch, all records are compared with the nodes. A store that has lost a tenant would otherwise begin
 	// a migration that does not copy that tenant's keys.
@@ -82,7 +83,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	if step.Next.Epoch != seen.Epoch {
 		s = everything
 		p = decisive
-	} else if queues {
+	} else if confirmsFirst {
 		p = decisive
 	}
 	var r *round
@@ -100,7 +101,7 @@ func (c *Catalog) SetTopology(ctx context.Context, step coord.TopologyStep) erro
 	// The change is based on an outdated topology if the metadata store has just been restored from the nodes.
 	if now := r.stored.topology; now.Version != step.Next.Version-1 {
 		return fmt.Errorf("%w: the topology has version %d by now", coord.ErrMigrationConflict, now.Version)
-	} else if s.all || queues {
+	} else if s.all || confirmsFirst {
 		if err := r.majorityBefore(&step.Next); err != nil {
 			return err
 		}

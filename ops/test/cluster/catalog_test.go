@@ -94,9 +94,9 @@ var olderMetadataIsRestored = scenario{cluster.Config{}, func(c *cluster.Cluster
 func TestCatalog_OlderMetadataIsRestored(t *testing.T) { olderMetadataIsRestored.run(t) }
 
 // The store loses a migration that has not begun. A coordinator that has not heard of it restores
-// the store. The second case is a known weakness (ops/docs/concepts.md).
+// the store, and may reach no node at first.
 func TestCatalog_QueuedMigrationIsRestored(t *testing.T) {
-	for reach, want := range map[cluster.Reach]error{cluster.Up: nil, cluster.Rejected: coord.ErrMigrationNotFound} {
+	for _, reach := range []cluster.Reach{cluster.Up, cluster.Rejected} {
 		t.Run("nodes are "+string(reach), scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			dump := c.DumpMetadata()
 			c.Await(c.Add(c.NewNode()))
@@ -112,11 +112,12 @@ func TestCatalog_QueuedMigrationIsRestored(t *testing.T) {
 			}
 			c.RevertMetadata(dump)
 			holder.Metadata.Set(cluster.Up)
-			c.Until("the store is restored", func() bool { return restorations(holder.Engine()) > 0 })
+			c.Until("the loss is noticed", func() bool {
+				return restorations(holder.Engine()) > 0 || holder.Engine().Cluster.Catalog().Stats().Diverged != nil
+			})
 			c.Heal()
-			c.Converge()
-			_, err = other.Engine().Members.Migration(c.Context(), m.ID)
-			expectError(c, "look up the migration", err, want)
+			c.Until("the store is restored", func() bool { return total(c, restorations) > 0 })
+			c.Await(m)
 		}}.run)
 	}
 }

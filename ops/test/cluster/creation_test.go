@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"cmp"
 	"context"
 	"testing"
 
@@ -96,7 +97,10 @@ func TestCatalog_MinorityUsesOnlyACommittedCreation(t *testing.T) {
 
 		c.Node("n1").Crash()
 		c.Node("n2").Start()
-		c.Eventually("one committed copy suffices", c.writeAtLevelOne)
+		c.Eventually("one committed copy suffices", func() error {
+			_, err := c.Engine().Cluster.Recover(c.Context(), []coord.StorageNode{{Host: "n2", Port: 1}}, false)
+			return cmp.Or(err, c.writeAtLevelOne())
+		})
 		c.Heal()
 		expectRule(c.Cluster, "shop", ring.ByTenant)
 	})
