@@ -73,6 +73,7 @@ type UniqueCursor struct {
 	Stage     UniqueStage
 	FlaggedIn uint64        // FlaggedIn is that of the Index, once it is unique.
 	Waited    time.Duration // Waited sums up the coordinators' sleep, so that no two clocks are compared.
+	Repaired  int           // Repaired counts the parts of the ring whose replicas were compared after the wait.
 
 	Tenant string // Tenant is the one that is being checked.
 	Start  []byte // Start is the lowest key of that tenant which may be unchecked.

@@ -134,11 +134,13 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		WriteTimeout: o.WriteTimeout, ReserveRecord: c.Idempotency.Reserve, PeekRecord: records.Peek,
 		DefaultLevel: o.DefaultLevel,
 	}
-	c.Unique = &unique.Declarer{Enforcer: c.Transactions, Indexes: c.Indexes, List: c.Keys}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
+	c.Unique = &unique.Declarer{
+		Enforcer: c.Transactions, Indexes: c.Indexes, List: c.Keys, Repair: c.Repairs.RepairSpan,
+	}
 	sweeper := promises.New(state, promises.Options{
 		Recover: c.KV.Recover, Elected: func() bool { return c.lease.held() },
 	})

@@ -9,9 +9,12 @@ import (
 )
 
 // RepairAll compares all replicas now. It fails if any replica may still lack a version from before the call.
-func (r *Repairer) RepairAll(ctx context.Context) error {
+func (r *Repairer) RepairAll(ctx context.Context) error { return r.RepairSpan(ctx, ring.Everything()) }
+
+// RepairSpan is like RepairAll for the keys in a span of tokens.
+func (r *Repairer) RepairSpan(ctx context.Context, span ring.Span) error {
 	var progress coord.RepairProgress
-	silent, err := r.round(ctx, coord.RepairRequest{Span: ring.Everything()}, 0, &progress, func() {})
+	silent, err := r.round(ctx, coord.RepairRequest{Span: span}, 0, &progress, func() {})
 	if err != nil {
 		return err
 	}

@@ -29,8 +29,9 @@
 //
 // # Declaring
 //
-// A declaration builds the plain index, sets its flag, waits, and then looks for older duplicates (declare.go and
-// check.go). After the wait, every running write has seen the flag, and has searched after the last one that had not.
+// A declaration builds the plain index, sets its flag, waits, repairs, and then looks for older duplicates (declare.go
+// and check.go). After the wait, every running write has seen the flag, and has searched after the last one that had
+// not. After the repair, every earlier write is on a quorum, or on no replica.
 //
 // The command "make test PART=unique" tests this package.
 package unique
