@@ -90,7 +90,7 @@ type ReadRequest struct {
 }
 
 // ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, only Change, Now, Remembered,
-// Lock and Priority are set.
+// JustExpired, Lock and Priority are set.
 type ReadResult struct {
 	Value []byte
 	Type  ValueType
@@ -103,6 +103,8 @@ type ReadResult struct {
 	// Remembered is set for an absent key. Until this time, by this process's monotonic clock, a second read can tell
 	// whether the key was written and deleted in between, because the tombstone cannot have been garbage-collected yet.
 	Remembered time.Time
+	// JustExpired is set if the key's value has expired, but perhaps not yet by the clock of every coordinator.
+	JustExpired bool
 	// Lock is a transaction's lock on the key, and Priority the oldest waiting request's claim. The engine has already
 	// waited for locks if necessary.
 	Lock     *Lock

@@ -53,7 +53,7 @@ type Head struct {
 	Clock     Clock
 	Tombstone bool
 	Type      ValueType // Type is TypeString for a tombstone.
-	// Stripped is set if a replica has dropped the bytes of this expired value (see StripRequest).
+	// Stripped is set if a replica has dropped the bytes of this expired value (see StripRequest and Version.Ended).
 	// Stripped describes one copy, and is no part of the version's identity. Nor does it make the expiry final: another
 	// replica may hold an extension (see Call.Undecided).
 	Stripped bool
@@ -86,6 +86,16 @@ func (h *Head) Live(now time.Time) bool { return h.Exists() && !h.Tombstone && !
 // (Stripped), the result is true whatever the time.
 func (h *Head) Expired(now time.Time) bool {
 	return h.Expires != 0 && (h.Stripped || now.UnixNano() >= h.Expires)
+}
+
+// Ended returns a version with an expiry as it is proposed again to store that the value has expired: without the
+// value, and so expired by every clock. Expires is lower by a nanosecond. Otherwise a replica that has the value would
+// take the result for a stripped copy of it, and keep the value.
+func (v *Version) Ended() Version {
+	ended := Version{Head: v.Head}
+	ended.Stripped = true
+	ended.Expires--
+	return ended
 }
 
 // TakeValue gives v the value of another copy of the same version. The Stripped flag is copied too, so that a

@@ -131,9 +131,8 @@ func TestWatch_WatchOfSlowerCoordinatorSendsExpiry(t *testing.T) {
 		slow := start(c, nil)
 		expires := time.Now().Add(5 * time.Second)
 		putUntil(t, fast, "k", expires)
-		first := watch(t, fast, coord.WatchRequest{})
+		first := watch(t, fast, coord.WatchRequest{Prefix: "other"}) // A watch of the key would store the expiry.
 		defer first.end()
-		first.awaitExpiry("k")
 		// The second watch must end its listing before its own clock reaches the expiry.
 		time.Sleep(time.Until(expires) + 650*time.Millisecond)
 		second := watch(t, slow, coord.WatchRequest{})

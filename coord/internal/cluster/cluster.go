@@ -87,7 +87,7 @@ func New(ctx context.Context, options Options) (*Cluster, error) {
 	}
 	startedAt := options.Wall()
 	c.Clock = newClock(options.Wall, func() []*Peer { return c.View().Members })
-	c.HLC = protocol.NewHLC(firstWriter(&c.options), c.Clock.Wall, options.MaxClockOffset)
+	c.HLC = protocol.NewHLC(firstWriter(&c.options), c.Clock.Wall, c.Clock.Lag, options.MaxClockOffset)
 	c.view.Store(&View{Ring: &ring.Ring{}})
 	c.catalog = catalog.New(catalog.Options{
 		Store: options.Metadata, Call: c.callCatalog,

@@ -13,10 +13,13 @@ import (
 )
 
 const (
-	// The local wall clock may differ from most storage nodes by clockTolerance plus the measured round trip, and at
-	// most by MaxClockTolerance, without being corrected.
+	// Without being corrected, the local wall clock may be behind most storage nodes by clockTolerance. It may be ahead
+	// by that plus the measured round trip, and at most by MaxClockTolerance.
 	clockTolerance    = 100 * time.Millisecond
 	MaxClockTolerance = 2 * time.Second
+	// maxDisagreement limits how far two coordinators that serve can differ about the median of the nodes' clocks.
+	// Each may be off by MaxClockTolerance while it does not reach all nodes (see Clock.Confirmed).
+	maxDisagreement = 2 * MaxClockTolerance
 	// clockReading is how long a comparison with the nodes' clocks is reused. The result advances with the monotonic
 	// clock, so a jump of the local wall clock has no effect even between comparisons.
 	clockReading = 10 * time.Millisecond
@@ -69,6 +72,7 @@ type Clock struct {
 type nodesTime struct {
 	low, high int64 // low and high are in Unix nanoseconds, extrapolated back to Clock.origin.
 	tolerance time.Duration
+	lag       time.Duration // lag is the result of Clock.Lag.
 }
 
 func newClock(localWall func() time.Time, members func() []*Peer) *Clock {
@@ -118,7 +122,14 @@ func (c *Clock) CheckAll(wall time.Time, at protocol.Instant) error {
 func (c *Clock) correct(own time.Time, now protocol.Instant) int64 {
 	n := c.nodes.Load()
 	local := own.UnixNano()
-	if n == nil || CorrectClock(local, n.low+int64(now), n.high+int64(now), n.tolerance) == local {
+	if n == nil {
+		return local
+	}
+	// A slow network makes the nodes' clocks look earlier, and so cannot explain a local clock that is behind them.
+	if earliest := n.low + int64(now); earliest-local > int64(clockTolerance) {
+		return earliest
+	}
+	if CorrectClock(local, n.low+int64(now), n.high+int64(now), n.tolerance) == local {
 		return local
 	}
 	// A pause of the goroutine since the instant now must not look like a fast clock.
@@ -145,6 +156,18 @@ func (c *Clock) WallAt(now protocol.Instant) time.Time {
 	}
 	return own
 }
+
+// Lag returns how far the Wall of any other coordinator may be behind this one's. Every coordinator stays within its
+// tolerance of the nodes' clocks, so that is normally twice the tolerance.
+func (c *Clock) Lag() time.Duration {
+	if n := c.nodes.Load(); n != nil {
+		return n.lag
+	}
+	return maxDisagreement + 2*clockTolerance
+}
+
+// Passed returns a time that the Wall of every coordinator has passed.
+func (c *Clock) Passed() time.Time { return c.Wall().Add(-c.Lag()) }
 
 // MedianWall returns a time that the clocks of a majority of the storage nodes have reached, so that one fast
 // clock cannot advance the result. known is false unless a majority of the nodes is reachable.
@@ -195,7 +218,12 @@ func (c *Clock) compare(now protocol.Instant) {
 		low = min(max(last.low, earliest), latest)
 		high = min(max(last.high, earliest), latest)
 	}
-	c.nodes.Store(&nodesTime{low, high, min(clockTolerance+medianRoundTrip(members), MaxClockTolerance)})
+	tolerance := min(clockTolerance+medianRoundTrip(members), MaxClockTolerance)
+	spread := maxDisagreement
+	if len(walls) == len(members) { // Otherwise another coordinator may follow a clock that this one cannot see.
+		spread = min(time.Duration(high-walls[0]), spread)
+	}
+	c.nodes.Store(&nodesTime{low: low, high: high, tolerance: tolerance, lag: spread + 2*tolerance})
 	c.agreed.Store(c.correct(own, now) == own.UnixNano())
 	if latest-earliest <= int64(MaxClockTolerance) {
 		c.confirmedAt.CompareAndSwap(int64(protocol.Never), int64(c.Now()))

@@ -50,8 +50,9 @@ func TestClockFollowsMajorityOfNodes(t *testing.T) {
 func TestClockToleratesTheRoundTrip(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct{ trip, ahead, want time.Duration }{
-		{ms, 102 * ms, 102 * ms}, {200 * ms, 300 * ms, 0}, {200 * ms, 301 * ms, 301 * ms},
-		{time.Minute, 2001 * ms, 2001 * ms},
+		{ms, -102 * ms, -102 * ms}, {200 * ms, -300 * ms, 0}, {200 * ms, -301 * ms, -301 * ms},
+		{time.Minute, -2001 * ms, -2001 * ms},
+		{200 * ms, 100 * ms, 0}, {200 * ms, 101 * ms, 101 * ms}, // No delay makes a node look ahead.
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
 			node := &Peer{Replica: skewedReplica{ahead: c.ahead}}
@@ -87,4 +88,33 @@ func TestOnlyAMajorityOfAllMembersEndsACorrection(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestClockLagCoversTheClocksThatOthersMayFollow(t *testing.T) {
+	const tolerances = 2 * clockTolerance
+	for name, c := range map[string]struct {
+		ahead   []time.Duration
+		unheard int
+		want    time.Duration
+	}{
+		"all agree":      {ahead: []time.Duration{0, 0, 0}, want: tolerances},
+		"one ahead":      {ahead: []time.Duration{0, 0, time.Hour}, want: tolerances},
+		"one behind":     {ahead: []time.Duration{-time.Second, 0, 0}, want: time.Second + tolerances},
+		"one far behind": {ahead: []time.Duration{-time.Hour, 0, 0}, want: maxDisagreement + tolerances},
+		"one unheard":    {ahead: []time.Duration{0, 0}, unheard: 1, want: maxDisagreement + tolerances},
+	} {
+		virtualtime.Test(t, func(t *testing.T) {
+			var members []*Peer
+			for _, ahead := range c.ahead {
+				members = append(members, &Peer{Replica: skewedReplica{ahead: ahead}})
+			}
+			for range c.unheard {
+				members = append(members, &Peer{Replica: idleReplica{}})
+			}
+			clock := newClock(time.Now, func() []*Peer { return members })
+			if got := time.Since(clock.Passed()); got != c.want {
+				t.Errorf("%s: the lag is %v, want %v", name, got, c.want)
+			}
+		})
+	}
 }

@@ -186,7 +186,7 @@ type scanResult struct {
 
 // scanOnce merges one scan of the nodes, and reads at quorum the keys whose state the responses leave open.
 func (l *listing) scanOnce(ctx context.Context, scan coord.ListRequest) (scanResult, error) {
-	began := l.cluster.Clock.Wall()
+	began := l.cluster.Clock.Passed()
 	merged, err := l.members.MergedPage(ctx, l.tenant, l.folders.narrow(scan))
 	if err != nil {
 		return scanResult{}, err
@@ -294,7 +294,7 @@ func (l *listing) undecided(key *cluster.FoundKey) bool {
 }
 
 // needsRead reports whether the key must be read at quorum before the page lists or omits the key.
-// The scan has run between the times began and now.
+// All clocks had passed the time began before the scan, and now is after the scan.
 func (l *listing) needsRead(key *cluster.FoundKey, began, now time.Time) bool {
 	if l.undecided(key) {
 		return !l.Undecided // A request with Undecided lists such a key whatever its outcome.
@@ -306,7 +306,7 @@ func (l *listing) needsRead(key *cluster.FoundKey, began, now time.Time) bool {
 	// An update may have extended the lifetime (see "Expiry" in package protocol). Head.Stripped does not rule that
 	// out, because the extension may lie on a minority, however long ago it was proposed.
 	if !key.Newest.Expired(began) {
-		return true // The update may have begun after the nodes have responded.
+		return true // The update may begin after the nodes have responded.
 	}
 	return !l.decided(key)
 }

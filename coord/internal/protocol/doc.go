@@ -36,7 +36,7 @@
 //
 // A value expires without a write. An update that found the value live may still be extending the lifetime, or may
 // have left a proposal on a minority, where a later operation adopts the proposal. The invariant: once an operation
-// has responded that a value has expired, no update that found the value live earlier takes effect.
+// has responded that a value has expired, no update that finds the value live takes effect.
 //
 // A majority has promised the ballot of such an update, so every quorum contains a replica that reports the ballot
 // as undecided. The operation then runs a round of Paxos, which commits either the extension or the expired value
@@ -46,8 +46,11 @@
 //	1   1   2   an update extends version 1 as 2; A and B have only promised 2
 //	3   3   3   a read asks A and B, finds 1 expired, and proposes it again as 3
 //
-// Without an undecided ballot, a read responds after one round trip. The ballots of reads are never undecided, or
-// the reads of one key would keep each other busy. An update whose clock is behind may still find the value live later.
+// A later update could find the value live too, if its clock is behind. So until all clocks have passed the expiry, an
+// operation runs the round as well, and proposes a version that is expired by every clock (coord.Version.Ended).
+//
+// Otherwise a read responds after one round trip. The ballots of reads are never undecided, or the reads of one key
+// would keep each other busy.
 //
 // # Idempotency keys
 //

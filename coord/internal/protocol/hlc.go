@@ -27,6 +27,7 @@ import (
 type HLC struct {
 	writer    coord.Writer
 	wall      func() time.Time
+	lag       func() time.Duration // lag returns how far the wall clock of any other writer may be behind.
 	maxOffset time.Duration
 	last      atomic.Int64 // last is the highest timestamp that HLC.tick has issued, for any key.
 	// Stuck is signalled when the HLC has issued a timestamp that is further ahead of the wall clock than replicas
@@ -37,9 +38,10 @@ type HLC struct {
 }
 
 // NewHLC returns the clock of a writer. The clock is safe for concurrent use.
-func NewHLC(writer coord.Writer, wall func() time.Time, maxOffset time.Duration) *HLC {
+func NewHLC(writer coord.Writer, wall func() time.Time, lag func() time.Duration, maxOffset time.Duration) *HLC {
 	return &HLC{
-		writer: writer, wall: wall, maxOffset: maxOffset, Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed(),
+		writer: writer, wall: wall, lag: lag, maxOffset: maxOffset,
+		Stuck: make(chan struct{}, 1), seed: maphash.MakeSeed(),
 	}
 }
 

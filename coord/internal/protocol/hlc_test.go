@@ -11,7 +11,8 @@ import (
 )
 
 func newTestHLC(wall func() time.Time) *HLC {
-	return NewHLC(coord.Writer{ID: "c1", Incarnation: 1}, wall, coord.DefaultMaxClockOffset)
+	noLag := func() time.Duration { return 0 }
+	return NewHLC(coord.Writer{ID: "c1", Incarnation: 1}, wall, noLag, coord.DefaultMaxClockOffset)
 }
 
 // Concurrent writes of one key, none of which sees another, get different

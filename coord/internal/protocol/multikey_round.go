@@ -12,7 +12,7 @@ import (
 type keysRound struct {
 	ballot coord.Version // ballot has only a timestamp and a writer.
 	intent coord.Intent  // intent tells replicas whether to check the ballot against their clocks.
-	began  time.Time     // began is when the round began, by the wall clock.
+	passed time.Time     // passed is a time that all clocks had passed when the round began.
 
 	prepare  *coord.Round
 	prepares quorumCall
@@ -43,7 +43,7 @@ func (m *MultiKey) openRound(ballot coord.Ballot, intent coord.Intent) {
 	m.round = keysRound{
 		ballot:  coord.Version{Head: coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}},
 		intent:  intent,
-		began:   m.hlc.wall(),
+		passed:  m.hlc.passed(m.hlc.wall()),
 		prepare: &coord.Round{Keys: m.keys, Recovers: m.recovery.running, First: m.first},
 	}
 	m.round.prepares.open(m.Targets, m.quorums(coord.Quorum))

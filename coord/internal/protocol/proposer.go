@@ -61,7 +61,7 @@ const noAttempt = -1
 
 // round is the state of one Paxos round. Nothing in it is valid under another ballot, so a new round replaces it whole.
 type round struct {
-	began       time.Time // began is when the round began, by the wall clock.
+	passed      time.Time // passed is a time that all clocks had passed when the round began.
 	ringChanged bool      // ringChanged is set if the promises came from the replicas of an older ring.
 
 	prepares quorumCall

@@ -34,8 +34,8 @@ func (p *proposer) beginRound(now Instant, fx *Effects) {
 		p.earlier.missedBy = p.round.proposals.tally.no
 	}
 
-	began := p.hlc.wall()
-	p.round = round{began: began, hasValue: true} // No version is found yet, so there is no value to fetch.
+	passed := p.hlc.passed(p.hlc.wall())
+	p.round = round{passed: passed, hasValue: true} // No version is found yet, so there is no value to fetch.
 	p.round.prepares.open(p.Targets, p.quorums(coord.Quorum))
 	p.round.fetches.open(p.Targets, p.anyReplica())
 
@@ -264,13 +264,17 @@ func (p *proposer) commitFound(now Instant, fx *Effects) {
 
 // proposeFound proposes the content of the version found again, with the given lock. Clients see no new change.
 func (p *proposer) proposeFound(lock *coord.Lock, now Instant, fx *Effects) {
-	if !p.round.hasValue {
+	ends := p.mustEnd()
+	if !p.round.hasValue && !ends {
 		p.fetch(now, fx)
 		return
 	}
 
 	found := &p.round.found
 	again := *found
+	if ends {
+		again = found.Ended()
+	}
 	again.History = found.Repeated()
 	again.Lock = lock
 	if !found.Exists() {

@@ -21,6 +21,7 @@ type Read struct {
 	hedges   *hedgeBudget
 	deadline Instant
 	wall     time.Time // wall is the time against which the read checks expiry, usually when the read began.
+	passed   time.Time // passed is a time that all clocks had passed when the read began.
 
 	// ReadOptions describes these fields.
 	mode        ReadMode
@@ -108,6 +109,7 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 	r.hedges = env.hedges
 	r.deadline = deadline
 	r.wall = wall
+	r.passed = env.hlc.passed(wall)
 
 	r.mode = options.Mode
 	r.awaitRepair = options.AwaitRepair
@@ -440,7 +442,7 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.askRest(fx)
 
 	case r.mayBeExtended():
-		// If the read reported the expiry now, an unfinished update could bring the value back afterwards.
+		// If the read reported the expiry now, an update could bring the value back afterwards.
 		r.beginPaxos(0, now, fx)
 
 	case r.unanimous():
@@ -549,6 +551,7 @@ func (r *Read) respond(fx *Effects) {
 		r.result.UpdatedAt = r.best.UpdatedAt()
 	} else {
 		r.err = coord.ErrKeyNotFound
+		r.result.JustExpired = r.best.Expires > r.passed.UnixNano()
 	}
 
 	r.stage = readResponded

@@ -145,6 +145,7 @@ func nameBytes(page *coord.ScanPage) (bytes int) {
 // judge turns the merged entries into candidates.
 func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *evidence) ([]candidate, error) {
 	now := s.Cluster.Clock.Wall()
+	passed := s.Cluster.Clock.Passed()
 	candidates := make([]candidate, len(found))
 	var lacking []*cluster.FoundKey
 	var lackingAt []int
@@ -168,8 +169,10 @@ func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *
 			c.state = rejected
 		case !committed:
 			c.state = unread
-		case !entry.Newest.Live(now):
+		case !entry.Newest.Live(passed):
 			c.state = rejected
+		case !entry.Newest.Live(now):
+			c.state = unread // The value may be live by another clock, until a read has stored its expiry.
 		case entry.Valued || !s.needsValues():
 			s.trust(c, entry.Value)
 		case entry.LacksShortValue() && lackingBytes < s.budget.bytesLeft():

@@ -72,6 +72,8 @@ type Request struct {
 	OtherRanges int
 	// Previous is an earlier result for the same range and limit, or nil. Its values are not fetched again.
 	Previous *Span
+	// KeepsLive lets a value of Previous stay live until the time At, even if its expiry has been stored since.
+	KeepsLive bool
 	// Grown receives the number of names, and the bytes of names and values, that each page adds to the span.
 	// They are negative when the scan begins again. An error ends the scan.
 	Grown func(names, bytes int) error
@@ -100,17 +102,16 @@ func (s *Span) Confirms(earlier *Span) bool {
 	})
 }
 
-// ExpiredSince reports whether a value that an earlier scan has found live has expired. s must confirm that scan.
-func (s *Span) ExpiredSince(earlier *Span) bool { return s.live() < earlier.live() }
-
-// live counts the entries that have a value.
-func (s *Span) live() (count int) {
-	for _, e := range s.Entries {
-		if e.Exists {
-			count++
+// ExpiredSince returns the latest expiry of the values that an earlier scan has found live, and that have expired,
+// or 0 if there are none. s must confirm that scan.
+func (s *Span) ExpiredSince(earlier *Span) (latest int64) {
+	after := s.written()
+	for i, before := range earlier.written() {
+		if before.Exists && !after[i].Exists {
+			latest = max(latest, before.Expires)
 		}
 	}
-	return count
+	return latest
 }
 
 // written leaves out the names that were only ever locked. Tombstones count, or a key could come and go unseen.
@@ -125,7 +126,7 @@ type scan struct {
 	span  Span
 	live  int                     // live counts the entries of span that have a value.
 	room  atomic.Int64            // room is what is left of ValueBytes.
-	known map[string]*coord.Entry // known has the entries of Previous, if values are wanted.
+	known map[string]*coord.Entry // known has the live entries of Previous, if they are needed.
 	bytes int                     // bytes is the sum of what Grown has received.
 
 	dead        cluster.DeadNames
@@ -237,7 +238,7 @@ func (s *scan) firstPage() coord.ListRequest {
 		page.Limit = min(len(s.Previous.Entries), maxPage)
 	}
 	for _, e := range s.Previous.Entries {
-		if e.Exists && s.ValueBytes > 0 {
+		if e.Exists && (s.ValueBytes > 0 || s.KeepsLive) {
 			s.known[e.Key] = e
 		}
 	}
@@ -261,6 +262,7 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 	if claim := (coord.Claim{Transaction: s.Priority.Since, For: s.PriorityFor}); claim.Valid() {
 		members.Claim(claim)
 	}
+	passed := s.Cluster.Clock.Passed()
 	merged, err := members.MergedPage(ctx, tenant, page)
 	if err != nil {
 		return nil, err
@@ -281,11 +283,20 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 	}
 
 	entries, err := s.settle(ctx, found, func(k *cluster.FoundKey) bool {
-		// A version on a minority may vanish again, and the extension of an expired value may be under way.
-		return members.Committed(tenant, k) && (!k.Newest.Expired(s.At) || k.Decided || k.DecidedByQuorum(view, tenant))
+		if !members.Committed(tenant, k) {
+			return false // A version on a minority may vanish again.
+		}
+		if !k.Newest.Expired(s.At) {
+			return true
+		}
+		// The extension of an expired value may be under way, or may come from a clock that is behind.
+		return k.Newest.Expired(passed) && (k.Decided || k.DecidedByQuorum(view, tenant))
 	})
 	if err != nil {
 		return nil, err
+	}
+	if s.KeepsLive {
+		s.keepLive(entries)
 	}
 	err = s.extend(entries, next == nil)
 
@@ -299,6 +310,18 @@ func (s *scan) addPage(ctx context.Context, page coord.ListRequest) (*coord.Posi
 	return next, err
 }
 
+// keepLive gives back to some entries the values that Previous has, and that expire after the time At.
+func (s *scan) keepLive(entries []coord.Entry) {
+	for i := range entries {
+		e := &entries[i]
+		if before := s.known[e.Key]; before != nil && before.Change == e.Change && before.Expires > s.At.UnixNano() {
+			lock := e.Lock
+			*e = *before
+			e.Lock = lock
+		}
+	}
+}
+
 // reportDead reports the dead names so far, unless that would do more harm than good: a gap that grows fails the next
 // check. So a few names wait for the check that passes.
 func (s *scan) reportDead(ctx context.Context, nodes []*cluster.Peer, keyspace string) {
@@ -306,7 +329,7 @@ func (s *scan) reportDead(ctx context.Context, nodes []*cluster.Peer, keyspace s
 	case ready >= min(maxPage, s.hiddenShare()) && s.span.hidingScans < maxHidingScans:
 		s.dead.ReportAndWait(ctx, nodes, keyspace)
 		s.hidden += ready
-	case ready > 0 && s.complete() && s.span.Confirms(s.Previous) && !s.span.ExpiredSince(s.Previous):
+	case ready > 0 && s.complete() && s.span.Confirms(s.Previous) && s.span.ExpiredSince(s.Previous) == 0:
 		s.dead.Report(nodes, keyspace)
 	}
 }

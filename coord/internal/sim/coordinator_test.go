@@ -52,7 +52,8 @@ func (c *simCoordinator) start() {
 	c.incarnation++
 	c.up = true
 	c.highest = 0
-	c.hlc = protocol.NewHLC(coord.Writer{ID: c.id, Incarnation: c.incarnation}, c.wall, coord.DefaultMaxClockOffset)
+	writer := coord.Writer{ID: c.id, Incarnation: c.incarnation}
+	c.hlc = protocol.NewHLC(writer, c.wall, s.lag, coord.DefaultMaxClockOffset)
 	c.env = protocol.NewEnvironment(c.hlc, protocol.MaxHedges)
 	c.queue = kv.Queue{}
 	c.issued = make([]int64, len(s.keys))

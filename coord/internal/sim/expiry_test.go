@@ -24,11 +24,11 @@ func (r *simRequest) learn(id coord.ChangeID, live bool) {
 }
 
 // checkExpiries checks that an expired value never returns: no update that found a value live
-// takes effect if a request has found that value expired. Where clocks differ, this holds only
+// takes effect if a request has found that value expired. Where clocks jump or drift, this holds only
 // for updates whose function had run when the request began.
 func (s *sim) checkExpiries() {
 	w := &s.swarm
-	agree := w.skew == 0 && w.wrong == 0 && w.drift == 0 && w.every[faultNodeClock] == 0 &&
+	agree := w.wrong == 0 && w.drift == 0 && w.every[faultNodeClock] == 0 &&
 		w.every[faultCoordinatorClock] == 0
 	for _, k := range s.keys {
 		var returned []int
@@ -44,6 +44,9 @@ func (s *sim) checkExpiries() {
 		}
 	}
 }
+
+// lag returns how far two clocks can differ, unless they jump or drift.
+func (s *sim) lag() time.Duration { return 2 * s.swarm.skew }
 
 // ttl returns the lifetime of a value.
 func (s *sim) ttl() time.Duration {

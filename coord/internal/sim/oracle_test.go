@@ -373,7 +373,7 @@ func (s *sim) checkRead(a *simAttempt) {
 		case a.record == nil:
 			s.violate(k, "P9", "attempt %d responds with %s, which nobody wrote to this key", a.serial, s.name(best))
 		case best.Tombstone != a.record.version.Tombstone,
-			(err == nil) == (best.Tombstone || (best.Expires != 0 && r.Wall.UnixNano() >= best.Expires)),
+			(err == nil) == (best.Tombstone || best.Expired(r.Wall)),
 			err == nil && !bytes.Equal(result.Value, a.record.version.Value):
 			s.violate(k, "P9", "attempt %d responds %q, %v for %s, which was written with %s",
 				a.serial, result.Value, err, s.name(best), describeContent(&a.record.version))

@@ -242,7 +242,7 @@ func (s *scenario) down(node string) error {
 func (s *scenario) newCoordinator(id string, incarnation uint64, offset time.Duration) *scenarioCoordinator {
 	c := &scenarioCoordinator{id: id, epoch: s.epoch(), incarnation: incarnation, offset: offset, crashed: new(bool)}
 	c.hlc = protocol.NewHLC(coord.Writer{ID: id, Incarnation: incarnation},
-		func() time.Time { return s.wall(c.offset)() }, coord.DefaultMaxClockOffset)
+		func() time.Time { return s.wall(c.offset)() }, func() time.Duration { return 0 }, coord.DefaultMaxClockOffset)
 	return c
 }
 

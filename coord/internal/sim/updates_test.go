@@ -348,6 +348,9 @@ func (s *sim) linkToChange(a *simAttempt, k *simKey, r *record) {
 		if r != change.record {
 			r.origin = change.record
 			first := &change.record.version
+			if v.Stripped {
+				first = new(first.Ended())
+			}
 			if first.Tombstone != v.Tombstone || first.Expires != v.Expires || string(first.Value) != string(v.Value) {
 				s.violate(k, "P2", "attempt %d proposes the change %s with %s, but it was made with %s",
 					a.serial, id, describeContent(v), describeContent(first))

@@ -40,8 +40,10 @@ type batch struct {
 	memberEnded chan struct{} // memberEnded is signalled when a member has ended.
 	keys        []*key        // keys are the keys of the members, sorted by name.
 	ranges      ranges
-	// foundExpiry is set if the last check was the first to find that some value has expired.
-	foundExpiry bool
+	// foundExpiry is the latest expiry of the values that the last check was the first to find expired, or 0.
+	foundExpiry int64
+	// repeatsCheck is set while a check follows one that has passed, but has found an expiry.
+	repeatsCheck bool
 
 	rounds  rounds
 	attempt attempt
@@ -347,7 +349,11 @@ func (b *batch) conclude() error {
 	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
 	// read would count as expired.
 	now := b.m.options.Wall()
-	if err := b.phase("check", func() error { return b.checkAt(now) }); err != nil {
+	err := b.phase("check", func() (err error) {
+		now, err = b.checkAt(now)
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	if !b.complete() || !b.ranges.confirmed() {
@@ -368,7 +374,7 @@ func (b *batch) conclude() error {
 
 	// No response leaves before the commit, because even a refusal may depend on an earlier member's change.
 	var committed bool
-	err := b.phase("commit", func() (err error) {
+	err = b.phase("commit", func() (err error) {
 		committed, err = b.commit(d)
 		return err
 	})

@@ -299,18 +299,24 @@ func tokenOf(lease *coord.State) int64 {
 	return held.Token
 }
 
-// checkAt is the check of a transaction that judges expiry at now.
+// checkAt is the check of a transaction that judges expiry at now. It returns the time at which the result holds.
 //
-// A check that finds a value newly expired is repeated. A round of release 0.6.0 may have found that value live, and so
-// comes before this transaction. The read of the value has waited for the round, but the other reads may have missed
-// its changes. The time stays the same, or values that expire one after another would fail every check.
-func (b *batch) checkAt(now time.Time) error {
+// A check that finds a value newly expired is repeated. Another transaction may have found that value live just before
+// the expiry was stored, and so comes first, but the reads of the other keys may have missed its locks.
+//
+// A stored expiry may be later than now. The time then advances, so that all earlier expiries count too. It does so
+// only once, or values that expire one after another would fail every check. That is enough, because no value that the
+// first check has found live was reported as expired before the transaction had all its keys.
+func (b *batch) checkAt(now time.Time) (time.Time, error) {
+	defer func() { b.repeatsCheck = false }()
 	for {
 		err := b.check(now)
 		passed := err == nil && b.complete() && b.ranges.confirmed()
-		if !passed || !b.foundExpiry {
-			return err
+		if !passed || b.foundExpiry == 0 {
+			return now, err
 		}
+		now = time.Unix(0, max(now.UnixNano(), b.foundExpiry))
+		b.repeatsCheck = true
 	}
 }
 
@@ -319,7 +325,7 @@ func (b *batch) checkAt(now time.Time) error {
 func (b *batch) check(now time.Time) error {
 	began := time.Now()
 	defer func() { b.took.check = time.Since(began) }()
-	b.foundExpiry = false
+	b.foundExpiry = 0
 	heads := protocol.ReadOptions{HeadOnly: true, At: now}
 	return b.scanDuring(b.withClaim(b.claims.ranges, heads), func() error { return b.checkKeys(heads) })
 }
@@ -349,7 +355,7 @@ func (b *batch) checkKeys(heads protocol.ReadOptions) error {
 		if f.key == record.key {
 			record = *f
 		} else {
-			b.takeChecked(f)
+			b.takeChecked(f, heads.At)
 		}
 	}
 	err := b.gather(keys, len(keys), start, take) // Versions are small, so all reads start at once.
@@ -369,8 +375,8 @@ func (b *batch) checkKeys(heads protocol.ReadOptions) error {
 	return nil
 }
 
-// takeChecked records what a check has found on one key.
-func (b *batch) takeChecked(f *finding) {
+// takeChecked records what a check has found on one key, with expiry judged at now.
+func (b *batch) takeChecked(f *finding, now time.Time) {
 	k := f.key
 	if f.err != nil {
 		b.failKey(k, f.err)
@@ -384,8 +390,10 @@ func (b *batch) takeChecked(f *finding) {
 	case !unchanged || !usable:
 		k.noteBusy()
 		k.collected = false
+	case b.repeatsCheck && k.state.Expires > now.UnixNano():
+		// The value counts as live, even if its expiry has been stored since the first check.
 	case k.state.Exists && !f.state.Exists:
 		k.state.Exists = false
-		b.foundExpiry = true
+		b.foundExpiry = max(b.foundExpiry, k.state.Expires)
 	}
 }

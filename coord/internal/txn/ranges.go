@@ -22,7 +22,7 @@ type scannedRange struct {
 	span      *rangescan.Span // span is the result of the last scan, or nil.
 	blocker   coord.Since     // blocker is the start time of the oldest other transaction with a lock in span, or 0.
 	confirmed bool            // confirmed is set if the last two scans agree, and have met no such lock.
-	expired   bool            // expired is set if they agree, but a value has expired between them.
+	expired   int64           // expired is the latest expiry between them, if they agree.
 	// tooLarge is the limit that a scan has exceeded. Only a function that reads the range fails, so that a retry still
 	// gets its stored response.
 	tooLarge error
@@ -72,7 +72,7 @@ func (b *batch) scanDuring(options protocol.ReadOptions, onKeys func() error) er
 		}
 		req := rangescan.Request{
 			Tenant: b.tenant, RangeAccess: *s.access, ReadOptions: options, Previous: s.span, Grown: size.grow,
-			OtherRanges: len(b.ranges) - 1,
+			OtherRanges: len(b.ranges) - 1, KeepsLive: b.repeatsCheck,
 		}
 		req.Limit = s.limit
 		scans.Go(panics.Guard(func() error { return s.take(b.m.options.Scan(ctx, req)) }))
@@ -88,7 +88,7 @@ func (b *batch) scanDuring(options protocol.ReadOptions, onKeys func() error) er
 	// The scans are valid even if onKeys has failed. Another transaction's lock in a range makes the batch wait.
 	for _, s := range b.ranges {
 		b.observeRangeLocks(s)
-		b.foundExpiry = b.foundExpiry || s.expired
+		b.foundExpiry = max(b.foundExpiry, s.expired)
 	}
 	return keysErr
 }
@@ -109,7 +109,10 @@ func (tx *member) whileAlive(parent context.Context) (context.Context, context.C
 // take records the result of a scan.
 func (s *scannedRange) take(span *rangescan.Span, err error) error {
 	s.confirmed = err == nil && s.blocker == 0 && span.Confirms(s.span)
-	s.expired = s.confirmed && span.ExpiredSince(s.span)
+	s.expired = 0
+	if s.confirmed {
+		s.expired = span.ExpiredSince(s.span)
+	}
 	s.span = span
 	s.blocker = 0
 

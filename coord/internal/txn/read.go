@@ -106,6 +106,8 @@ func (m *Manager) readAfterLock(
 		switch {
 		case found.Lock != nil && found.Lock.ID == first.Lock.ID:
 			continue // A wait can end early, for example after a failed poll of the key.
+		case found.Lock != nil && found.JustExpired:
+			// The clock of this lock's transaction may be behind, so that it is extending the TTL.
 		case found.Lock != nil:
 			// This lock was set during the request, so the value under it was current during the request.
 			return found, err

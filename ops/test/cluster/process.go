@@ -49,12 +49,29 @@ func (p *process) kill() {
 }
 
 // clock is the wall clock of a machine.
-type clock struct{ skew atomic.Int64 }
+type clock struct {
+	skew   atomic.Int64
+	jumped atomic.Int64 // jumped is when the skew has last changed, in Unix nanoseconds.
+	behind atomic.Int64 // behind is an error that is no fault, and so outlasts Cluster.Heal.
+}
 
-func (k *clock) now() time.Time { return time.Now().Add(time.Duration(k.skew.Load())).Round(0) }
+func (k *clock) now() time.Time {
+	return time.Now().Add(time.Duration(k.skew.Load() - k.behind.Load())).Round(0)
+}
 
 // set reports whether the skew has changed.
-func (k *clock) set(skew time.Duration) bool { return k.skew.Swap(int64(skew)) != int64(skew) }
+func (k *clock) set(skew time.Duration) bool {
+	changed := k.skew.Swap(int64(skew)) != int64(skew)
+	if changed {
+		k.jumped.Store(time.Now().UnixNano())
+	}
+	return changed
+}
+
+// steadySince reports whether the clock has not jumped since a time, and is off by at most some skew.
+func (k *clock) steadySince(t time.Time, most time.Duration) bool {
+	return k.jumped.Load() < t.UnixNano() && time.Duration(k.skew.Load()).Abs() <= most
+}
 
 // sleep reports false if ctx ended first.
 func sleep(ctx context.Context, d time.Duration) bool {

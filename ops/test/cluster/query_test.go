@@ -114,7 +114,7 @@ var entriesExpireWithTheirValues = indexed(cluster.Config{}, "rank", func(c *clu
 	c.Must(putFor(c, "renewed", []byte(ranked(1)), time.Second))
 	c.Must(putFor(c, "renewed", []byte(ranked(1)), time.Hour))
 	c.Must(putFor(c, "expired", []byte(ranked(1)), time.Second))
-	time.Sleep(time.Second)
+	time.Sleep(time.Second + c.Engine().Cluster.Clock.Lag())
 	expect(c, "reads", expectFound(c, byRank(10), "renewed").Cost.Reads, 0)
 })
 

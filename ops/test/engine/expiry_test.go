@@ -64,6 +64,25 @@ var expiryScenarios = []scenario{
 		first()
 		held()
 	}},
+	{"values with one expiry end together, although a get stores only one of them", nil, func(w *world) {
+		for _, read := range []request{
+			snapshot("seat/1", "seat/2"), cluster.OnRanges(nil, nil, cluster.Folder("seat/", 3)),
+		} {
+			for early := range 12 {
+				expiry := time.Now().Add(4 * moment)
+				w.a.mustTransact(setExpiring("seat/1", expiry))
+				w.a.mustTransact(setExpiring("seat/2", expiry))
+				slow := w.a.delay(anyCall, moment/2)
+				time.Sleep(time.Until(expiry) - time.Duration(early)*moment/8)
+				found := start(w, func() values { return w.a.mustTransact(read) })
+				time.Sleep(time.Until(expiry))
+				expect(w, "the second seat", w.b.get("seat/2"), "")
+				seen := found()
+				expect(w, "the first seat, like the second", seen["seat/1"], seen["seat/2"])
+				slow.lift()
+			}
+		}
+	}},
 	{"values that expire one after another do not starve a range", nil, func(w *world) {
 		const sessions = 400
 		first := time.Now().Add(time.Second)

@@ -80,7 +80,7 @@ var rangeScenarios = []scenario{
 		w.Must(w.b.write("d/1", "a", moment))
 		w.b.put("d/2", "")
 		w.b.put("d/3", "a")
-		time.Sleep(2 * moment)
+		time.Sleep(2*moment + w.a.Engine().Cluster.Clock.Lag())
 		reads := w.a.count(func(c *coord.Call) bool { return strings.HasPrefix(c.Key, "d/") })
 		w.a.list(folder(everything))
 		expect(w, "reads", reads.calls.Load(), 0)

@@ -200,7 +200,7 @@ var pathScenarios = []scenario{
 	}},
 	{"a value that has expired before the round needs no locks", nil, func(w *world) {
 		w.Must(w.b.write("x", "alive", moment))
-		time.Sleep(2 * moment)
+		time.Sleep(2*moment + w.a.Engine().Cluster.Clock.Lag())
 		expect(w, "x", w.expectPath(w.a, transfer(), coord.PathOneRound)["x"], "")
 	}},
 	{"replicas that fail the round lead to locks", nil, func(w *world) {
