@@ -45,7 +45,7 @@ func (e *Enforcer) mayHaveReceipt(tenant, key, idempotencyKey string, stamp coor
 // usesReceipt reports whether a write with an idempotency key must run as a transaction. It may set w.rejection.
 func (e *Enforcer) usesReceipt(ctx context.Context, w *keyWrite, deadline time.Time) (bool, error) {
 	// Without a lease, the definitions could be of any age.
-	permit, err := e.Cluster.Tenants.AwaitPermit(ctx, w.Tenant, true, deadline)
+	permit, err := e.Cluster.Tenants.AwaitPermit(ctx, w.Tenant, coord.Quorum, deadline)
 	if err != nil {
 		return false, err
 	}
