@@ -123,7 +123,7 @@ func (t *trial) makeMistake() {
 			setup.Coordinator.Metadata.Set(cluster.Rejected)
 		}
 		// An older node directory lies beside the current topology.json. If all three machines forgot that too, and had
-		// no store, nothing would be left that knows better: that is the first of the known weaknesses.
+		// no store, nothing would be left that knows better.
 		if t.disk != "empty" && t.disk != "foreign" {
 			setup.Last = t.Topology()
 		}
