@@ -2,6 +2,7 @@
 
 import { expect, type Rule } from "./arguments.js";
 import { invalid, type PairDBError } from "./errors.js";
+import { isExactNumber } from "./exact-number.js";
 import type { Closed, Having, PathOf, SingleFields, ValueOf } from "./fields.js";
 import { stringify } from "./json.js";
 import type { Value } from "./value.js";
@@ -39,7 +40,7 @@ const EDITS: Rule = ['a plain object that maps fields to values, such as { "addr
 // A larger number may have been rounded already.
 const DELTA: Rule = [
   "a bigint, or a number in the range of safe integers",
-  (v) => typeof v === "bigint" || (typeof v === "number" && Math.abs(v) <= Number.MAX_SAFE_INTEGER),
+  (v) => typeof v === "bigint" || isExactNumber(v) || (typeof v === "number" && Math.abs(v) <= Number.MAX_SAFE_INTEGER),
 ];
 
 /** A step whose patch is text already, so that later changes of the caller's objects do not reach it. */

@@ -163,7 +163,7 @@ class Query {
   }
 
   count(page: { limit?: number; count_by?: string[]; page_token?: string }, options: CallOptions) {
-    const read = ({ value }: Reply) => parse(String(value)) as CountedPage; // JSON.parse would round a group's integer.
+    const read = ({ value }: Reply) => parse(String(value)) as CountedPage; // JSON.parse would round a group's number.
     return this.transport.send({ ...this.#request({ count: true, ...page }), read }, options);
   }
 

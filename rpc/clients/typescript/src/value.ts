@@ -52,7 +52,10 @@ export class Entry {
     return utf8.decode(this.bytes);
   }
 
-  /** Parses the value as JSON, without checking `T`. An integer that a number would round becomes a bigint. */
+  /**
+   * Parses the value as JSON, without checking `T`. An integer that a number would round becomes a bigint.
+   * Any other such number becomes a Number object, which is printed and stored with all its digits.
+   */
   json<T = unknown>(): T {
     return parse(this.text()) as T;
   }

@@ -2,6 +2,7 @@
 // so that the query would match other keys. The coordinator checks the names of fields and operators.
 
 import { expect, type Rule, tagOf, TEXT } from "./arguments.js";
+import { isExactNumber } from "./exact-number.js";
 import type { Fields, PathOf, Scalar, ValueOf } from "./fields.js";
 
 /** What a field can be compared with. A missing field equals `null`. */
@@ -78,7 +79,7 @@ function encodeField(field: string, condition: unknown): string {
   const what = `where: a value for the field ${JSON.stringify(field)}`;
   function encodeOperand(value: unknown): string {
     expect(what, value, OPERAND);
-    return typeof value === "bigint" ? String(value) : JSON.stringify(value);
+    return typeof value === "bigint" || isExactNumber(value) ? String(value) : JSON.stringify(value);
   }
 
   // A request's JSON can have an object or null in the place of text. Either would match other people's keys.
@@ -106,7 +107,7 @@ export function isPlain(value: any): value is object {
 }
 
 function isScalar(value: unknown): boolean {
-  if (TEXT[1](value)) return true;
+  if (TEXT[1](value) || isExactNumber(value)) return true;
   return ["boolean", "bigint"].includes(typeof value) || Number.isFinite(value) || isTime(value);
 }
 
