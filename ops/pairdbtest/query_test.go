@@ -89,7 +89,7 @@ func TestQueryFindsAMissingFieldByNil(t *testing.T) {
 	must.Succeed(t, c.PutMany(t.Context(), users))
 
 	for _, value := range []any{nil, (*string)(nil)} {
-		q := client.Query{Where: client.Where{"token": value}, Scan: true, Limit: 2}
+		q := client.Query{Where: client.Where{"token": client.Where{"=": value}}, Scan: true, Limit: 2}
 		page, _, err := c.QueryPage(t.Context(), q, "")
 		if err != nil || len(page) != 1 || page[0].Key != "user/eve" {
 			t.Errorf("a %T finds %v, with the error %v", value, page, err)
