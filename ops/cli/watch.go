@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -23,6 +24,10 @@ Its field resync is true for keys that exist and may not have changed. Its field
 value_omitted is true if there is a value that is not printed. A key whose time
 to live has ended is printed as expired.
 
+If the cluster cannot tell what has changed, the command fails. With -relist, it
+prints all keys again instead, between the lines reset and synced. A key that is
+not among them was deleted.
+
 With -tenants, one watch covers all present and future tenants of a pattern, and
 needs a token for all tenants. Each line then begins with the tenant's id, or
 has the field tenant_id. Further lines say that a listing of a tenant's keys
@@ -31,6 +36,7 @@ begins (reset) or has ended (synced), or that the tenant was deleted
 		Flags: g.conn.flags("tenant", prefixFlag(&g.watchRequest.Prefix),
 			boolFlag(&g.watchRequest.Values, "values", "print values, too, except those above 2 MiB"),
 			boolFlag(&g.watchRequest.FromNow, "from-now", "leave out the keys that exist"),
+			boolFlag(&g.watchRequest.Relist, "relist", "if changes were missed, print all keys again"),
 			stringFlag(&g.tenants, "tenants", "`PATTERN` of tenants, instead of -tenant: 'shop-*' or '*'"),
 			stringFlag(&g.shard, "shard", "with -tenants: only shard `I/N` of the tenants, from 0/4 to 3/4 for four")),
 		Action: g.watch,
@@ -51,13 +57,21 @@ func (g *keyCommands) watch(ctx context.Context, cmd *cli.Command) error {
 	}
 	defer c.Close()
 	out := bufio.NewWriter(g.out.stdout)
-	listing := true
+	listing := !g.watchRequest.FromNow
+	begun := false
 	for u, err := range c.Watch(ctx, g.watchRequest) {
 		if ctx.Err() != nil {
 			return nil // An interrupt is the normal end of a watch.
 		}
 		if err != nil {
-			return err
+			return explainWatchError(err)
+		}
+		switch {
+		case !g.watchRequest.Relist: // Only the first listing can come, which needs no lines around it.
+		case u.Reset:
+			g.printEvent(out, "", "reset")
+		case listing && !u.Resync:
+			g.printEvent(out, "", "synced")
 		}
 		for i := range u.Changes {
 			if err := g.printChange(out, "", &u.Changes[i], u.Resync); err != nil {
@@ -67,12 +81,24 @@ func (g *keyCommands) watch(ctx context.Context, cmd *cli.Command) error {
 		if err := out.Flush(); err != nil {
 			return err
 		}
-		if listing && !u.Resync && !g.out.json {
+		if (listing || !begun) && !u.Resync && !g.out.json {
 			fmt.Fprintln(g.out.stderr, "waiting for changes")
 		}
 		listing = u.Resync
+		begun = true
 	}
 	return nil
+}
+
+// explainWatchError replaces the advice that the client gives to programs.
+func explainWatchError(err error) error {
+	failed, ok := errors.AsType[*client.Error](err)
+	if !ok || !errors.Is(err, client.ErrChangesMissed) {
+		return err
+	}
+	explained := *failed
+	explained.Message = "the watch may have missed changes, also deletions; start it again, or use -relist"
+	return &explained
 }
 
 // printChange prints a watched key in one line. resync means that the watch lists the existing keys,

@@ -35,7 +35,7 @@ func (g *keyCommands) watchTenants(ctx context.Context, cmd *cli.Command) error 
 			return nil // An interrupt is the normal end of a watch.
 		}
 		if err != nil {
-			return err
+			return explainWatchError(err)
 		}
 		if err := g.printTenantUpdate(out, &u, listing); err != nil {
 			return err
@@ -48,7 +48,9 @@ func (g *keyCommands) watchTenants(ctx context.Context, cmd *cli.Command) error 
 }
 
 func (g *keyCommands) watchTenantsRequest(cmd *cli.Command) (client.WatchTenantsRequest, error) {
-	req := client.WatchTenantsRequest{Tenants: g.tenants, Prefix: g.watchRequest.Prefix, Values: g.watchRequest.Values}
+	req := client.WatchTenantsRequest{
+		Tenants: g.tenants, Prefix: g.watchRequest.Prefix, Values: g.watchRequest.Values, Relist: g.watchRequest.Relist,
+	}
 	switch {
 	case coord.TenantPattern(g.tenants).Check() != nil:
 		return req, wrongUsage("-tenants is %q, want a tenant's id, a pattern such as 'shop-*', or '*'", g.tenants)
@@ -79,13 +81,13 @@ func (g *keyCommands) printTenantUpdate(w io.Writer, u *client.TenantUpdate, lis
 		return nil
 	case u.TenantDeleted:
 		delete(listing, u.Tenant)
-		g.printTenantEvent(w, u.Tenant, "tenant_deleted")
+		g.printEvent(w, u.Tenant, "tenant_deleted")
 	case u.Reset:
 		listing[u.Tenant] = true
-		g.printTenantEvent(w, u.Tenant, "reset")
+		g.printEvent(w, u.Tenant, "reset")
 	case listing[u.Tenant] && !u.Resync:
 		delete(listing, u.Tenant)
-		g.printTenantEvent(w, u.Tenant, "synced")
+		g.printEvent(w, u.Tenant, "synced")
 	}
 
 	for i := range u.Changes {
@@ -96,11 +98,15 @@ func (g *keyCommands) printTenantUpdate(w io.Writer, u *client.TenantUpdate, lis
 	return nil
 }
 
-// printTenantEvent prints a line about a whole tenant. The caller's Flush reports a failure of w.
-func (g *keyCommands) printTenantEvent(w io.Writer, tenant, event string) {
-	if g.out.json {
+// printEvent prints a line about all keys. tenant is empty unless the watch has many. The caller's Flush reports
+// a failure of w.
+func (g *keyCommands) printEvent(w io.Writer, tenant, event string) {
+	switch {
+	case g.out.json:
 		fmt.Fprintf(w, "{%s%q:true}\n", tenantField(tenant), event)
-	} else {
+	case tenant == "":
+		fmt.Fprintln(w, event)
+	default:
 		fmt.Fprintf(w, "%s %s\n", human.Word(tenant), event)
 	}
 }

@@ -69,6 +69,24 @@ func TestWatchOfTenants(t *testing.T) {
 	}
 }
 
+func TestWatchOfTenantsListsAgainOnlyIfAsked(t *testing.T) {
+	reset := &pb.WatchTenantsResponse{TenantId: "a", Reset_: true, Update: &pb.WatchKeysResponse{Resync: true}}
+	key := &pb.WatchTenantsResponse{TenantId: "a", Update: &pb.WatchKeysResponse{Changes: []*pb.KeyChange{{Key: "k"}}}}
+	deleted := &pb.WatchTenantsResponse{TenantId: "a", TenantDeleted: true}
+	addr := (&server{other: func(any) (any, error) {
+		messages := []*pb.WatchTenantsResponse{reset, reset, key, deleted, reset, key, reset}
+		return messages, failure(codes.PermissionDenied, "FORBIDDEN", "", "the end")
+	}}).start(t)
+
+	const harmless = "a reset\na reset\na synced\na stored k\na tenant_deleted\na reset\na synced\na stored k\n"
+	if o := run(t, addr, "", "watch", "-tenants", "*"); o.out != harmless || !strings.Contains(o.stderr, "-relist") {
+		t.Errorf("without -relist: %+v", o)
+	}
+	if o := run(t, addr, "", "watch", "-tenants", "*", "-relist"); o.out != harmless+"a reset\n" {
+		t.Errorf("with -relist: %+v", o)
+	}
+}
+
 func TestWatchOfTenantsExplainsMistakes(t *testing.T) {
 	addr := (&server{other: func(any) (any, error) {
 		return []*pb.WatchTenantsResponse{}, failure(codes.Unimplemented, "", "", "unknown method")

@@ -82,6 +82,24 @@ func TestWatch(t *testing.T) {
 	}
 }
 
+func TestWatchListsAgainOnlyIfAsked(t *testing.T) {
+	messages := []*pb.WatchKeysResponse{
+		{Resync: true, Changes: []*pb.KeyChange{{Key: "a"}}}, {ResumeToken: "t1"},
+		{Resync: true, Changes: []*pb.KeyChange{{Key: "b"}}}, {ResumeToken: "t2"},
+	}
+	addr := (&server{watch: func(q *pb.WatchKeysRequest) ([]*pb.WatchKeysResponse, error) {
+		return messages, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "tenant not found")
+	}}).start(t)
+
+	o := run(t, addr, "", "watch")
+	if o.code != ExitFailed || o.out != "exists a\n" || !strings.Contains(o.stderr, "-relist (CHANGES_MISSED)") {
+		t.Errorf("without -relist: %+v", o)
+	}
+	if o := run(t, addr, "", "watch", "-relist"); o.out != "reset\nexists a\nsynced\nreset\nexists b\nsynced\n" {
+		t.Errorf("with -relist: %+v", o)
+	}
+}
+
 // Without -values, an object does not look like that of an empty value.
 func TestWatchWithoutValues(t *testing.T) {
 	var out strings.Builder

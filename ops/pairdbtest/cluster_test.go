@@ -258,7 +258,7 @@ func TestReset(t *testing.T) {
 	_, err := once.Increment(ctx, increment)
 	must.Succeed(t, err)
 	must.Succeed(t, r.Set(ctx, "k", "v", 0).Err())
-	next, stop := iter.Pull2(db.Client.Watch(ctx, client.WatchRequest{FromNow: true}))
+	next, stop := iter.Pull2(db.Client.Watch(ctx, client.WatchRequest{FromNow: true, Relist: true}))
 	defer stop()
 	_, err, _ = next()
 	must.Succeed(t, err)

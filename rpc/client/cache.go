@@ -170,7 +170,7 @@ func (c *Cache) learn(read *cached) {
 func (c *Cache) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		for u, err := range c.client.Watch(ctx, WatchRequest{
-			Prefix: c.opts.Prefix, Tenant: c.opts.Tenant, Values: true,
+			Prefix: c.opts.Prefix, Tenant: c.opts.Tenant, Values: true, Relist: true,
 		}) {
 			if err == nil {
 				c.update(&u)

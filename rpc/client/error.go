@@ -65,6 +65,8 @@ var (
 	// ErrNotUnique means that a write would give its key a value that another key has in a unique index. Error.Key and
 	// Error.Fields say which. The outcome is InDoubt if an earlier attempt got no response.
 	ErrNotUnique = errors.New("not unique")
+	// ErrChangesMissed ends a watch that would have to list all keys again, unless its request has Relist.
+	ErrChangesMissed = errors.New("changes missed")
 	// ErrUnavailable means that the coordinator could not be reached, is silent, or is starting.
 	ErrUnavailable = errors.New("coordinator unavailable")
 	// ErrClosed means that the Client was closed.

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"strings"
 	"time"
@@ -29,14 +30,17 @@ type WatchRequest struct {
 	FromNow bool   // FromNow leaves out the existing keys if Token is empty.
 	Token   string // Token resumes after an earlier update. An empty Token begins with all existing keys.
 	Tenant  string // Tenant defaults to Options.Tenant.
+	// Relist lists all keys again if changes may have been missed, instead of ending with ErrChangesMissed.
+	// A listing names no deleted keys, so a caller that keeps a copy must then obey Reset and Resync.
+	Relist bool
 }
 
 // WatchUpdate is one batch of changes from a watch. An update without changes arrives at least every 15 s,
 // and confirms that all changes committed more than ten seconds earlier were sent.
 type WatchUpdate struct {
 	Changes []Change
-	// Resync is set while all existing keys are being sent: at the beginning, and when changes may have been
-	// missed. When the first update without Resync arrives, any key that the resync did not list no longer exists.
+	// Resync is set while all existing keys are being sent: at the beginning, and with Relist when changes may have
+	// been missed. When the first update without Resync arrives, any key that the resync did not list no longer exists.
 	Resync bool
 	// Reset is set in the first update of a resync, in which the watch sends all existing keys. The list of existing
 	// keys starts anew with this update, even if the previous resync was not complete.
@@ -65,7 +69,8 @@ type Change struct {
 //
 // If the connection breaks, the watch continues at any coordinator without missing a change. The watch ends with
 // an error when ctx ends, if the first update does not arrive within Options.Timeout, or if a coordinator
-// rejects the watch, for example because the tenant was deleted.
+// rejects the watch, for example because the tenant was deleted. It ends with ErrChangesMissed if the cluster cannot
+// tell what has changed (see WatchRequest.Relist).
 func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpdate, error] {
 	return func(yield func(WatchUpdate, error) bool) {
 		request := &coordinatorpb.WatchKeysRequest{
@@ -73,6 +78,9 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 			FromNow: req.FromNow, ResumeToken: req.Token,
 		}
 		var update WatchUpdate
+		var missed *Error
+		// Once the caller may know a key, a new listing could hide that key's deletion.
+		knowsKeys := req.Token != "" || req.FromNow
 		w := watchCall[coordinatorpb.WatchKeysRequest, coordinatorpb.WatchKeysResponse]{
 			open: coordinatorpb.CoordinatorServiceClient.WatchKeys, request: request,
 		}
@@ -81,16 +89,28 @@ func (c *Client) Watch(ctx context.Context, req WatchRequest) iter.Seq2[WatchUpd
 				Changes: changesOf(m, req.Values), Token: strings.Clone(m.ResumeToken),
 				Resync: m.Resync, Reset: m.Resync && (first || !update.Resync),
 			}
+			if update.Reset && knowsKeys && !req.Relist {
+				missed = changesMissed(request.TenantId)
+				return false
+			}
+			knowsKeys = knowsKeys || len(update.Changes) > 0
+
 			// An update has no resume token while all existing keys are being sent,
 			// so an interrupted listing begins again.
 			request.ResumeToken = update.Token
 			request.FromNow = false
 			return yield(update, nil)
 		})
-		if err != nil {
+		if err = cmp.Or(err, missed); err != nil {
 			yield(WatchUpdate{}, err)
 		}
 	}
+}
+
+func changesMissed(tenant string) *Error {
+	text := fmt.Sprintf("the watch of tenant %q may have missed changes, and a new listing would not name the "+
+		"deleted keys; begin with an empty copy and no token, or set Relist and obey Reset", tenant)
+	return &Error{Code: codes.OutOfRange, Reason: "CHANGES_MISSED", Message: text, kind: ErrChangesMissed}
 }
 
 // resumable reports whether a watch survives an error: another connection may work.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"maps"
@@ -23,6 +24,7 @@ type WatchTenantsRequest struct {
 	// Shards divides the tenants by a fixed hash of their ids. The watch has only those of Shard, which is from 0 to
 	// Shards-1. 0 Shards mean 1.
 	Shard, Shards int
+	Relist        bool // Relist is as in WatchRequest, for each tenant.
 }
 
 // TenantUpdate is an update, the deletion or a failure of one tenant.
@@ -45,7 +47,8 @@ type TenantUpdate struct {
 // WatchTenants is like Watch for each tenant that the request selects, on one stream. It needs a grant for all tenants.
 // The updates of one tenant are in order, and those of different tenants have no order.
 //
-// The watch ends as Watch does, but never because of one tenant. A consumer that is slow delays all its tenants.
+// The watch ends as Watch does. Only ErrChangesMissed, which Relist prevents, ends it because of one tenant.
+// A consumer that is slow delays all its tenants.
 func (c *Client) WatchTenants(ctx context.Context, req WatchTenantsRequest) iter.Seq2[TenantUpdate, error] {
 	return func(yield func(TenantUpdate, error) bool) {
 		request := &coordinatorpb.WatchTenantsRequest{
@@ -53,6 +56,11 @@ func (c *Client) WatchTenants(ctx context.Context, req WatchTenantsRequest) iter
 			Shard: shardNumber(req.Shard), Shards: shardNumber(req.Shards),
 		}
 		maps.Copy(request.ResumeTokens, req.Tokens)
+		var missed *Error
+		known := map[string]bool{} // known has the tenants of which the caller may know a key.
+		for tenant := range req.Tokens {
+			known[tenant] = true
+		}
 
 		w := watchCall[coordinatorpb.WatchTenantsRequest, coordinatorpb.WatchTenantsResponse]{
 			open: coordinatorpb.CoordinatorServiceClient.WatchTenants, request: request,
@@ -64,12 +72,17 @@ func (c *Client) WatchTenants(ctx context.Context, req WatchTenantsRequest) iter
 				u.Err = operationError(m.Error)
 			case m.TenantDeleted:
 				delete(request.ResumeTokens, u.Tenant)
+				delete(known, u.Tenant)
+			case m.Reset_ && known[u.Tenant] && !req.Relist:
+				missed = changesMissed(u.Tenant)
+				return false
 			case m.Update != nil:
 				u.WatchUpdate = WatchUpdate{
 					Changes: changesOf(m.Update, req.Values), Token: strings.Clone(m.Update.ResumeToken),
 					Resync: m.Update.Resync, Reset: m.Reset_,
 				}
 				request.ResumeTokens[u.Tenant] = u.Token
+				known[u.Tenant] = known[u.Tenant] || len(u.Changes) > 0
 			default:
 				return true // The message is a heartbeat.
 			}
@@ -79,7 +92,7 @@ func (c *Client) WatchTenants(ctx context.Context, req WatchTenantsRequest) iter
 		if err != nil && err.Code == codes.Unimplemented {
 			err = needsNewerCoordinators("watches over many tenants", "0.6.0")
 		}
-		if err != nil {
+		if err = cmp.Or(err, missed); err != nil {
 			yield(TenantUpdate{}, err)
 		}
 	}

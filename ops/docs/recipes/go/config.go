@@ -49,7 +49,7 @@ func FollowConfig(ctx context.Context, db *client.Client) iter.Seq2[Config, erro
 		text := "{}"
 		last := ""
 		first := true
-		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: configKey, Values: true}) {
+		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: configKey, Values: true, Relist: true}) {
 			if err != nil {
 				yield(Config{}, err)
 				return

@@ -49,7 +49,7 @@ func Discover(ctx context.Context, db *client.Client, service string) iter.Seq2[
 		live := map[string]bool{}
 		first := true
 		var last []string
-		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: prefix}) {
+		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: prefix, Relist: true}) {
 			if err != nil {
 				yield(nil, err)
 				return

@@ -24,7 +24,7 @@ func PlaceOrder(ctx context.Context, db *client.Client, id, order string) error 
 // receiver has the event. Relay runs until ctx ends or an error occurs. After an error, call Relay again.
 func Relay(ctx context.Context, db *client.Client, publish func(id, event string) error) error {
 	// A watch reports the existing keys, and then each new key, whatever its name.
-	for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: "outbox/"}) {
+	for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: "outbox/", Relist: true}) {
 		if err != nil {
 			return err
 		}

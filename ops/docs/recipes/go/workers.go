@@ -157,7 +157,9 @@ func (w *Worker) follow(ctx context.Context, shard int) error {
 		clear(tenants)
 	}()
 
-	all := client.WatchTenantsRequest{Tenants: "*", Prefix: "job/", Values: true, Shard: shard, Shards: shards}
+	all := client.WatchTenantsRequest{
+		Tenants: "*", Prefix: "job/", Values: true, Shard: shard, Shards: shards, Relist: true,
+	}
 	for update, err := range w.DB.WatchTenants(lease.Context(), all) {
 		if err != nil {
 			return err

@@ -41,7 +41,7 @@ def follow_config(db: Client) -> Generator[Config, None, None]:
     An absent key stands for the defaults. An invalid value is logged and skipped.
     """
     value, last = b"{}", None
-    with closing(db.watch(KEY)) as updates:
+    with closing(db.watch(KEY, relist=True)) as updates:
         for update in updates:
             if update.reset:  # The watch lists all keys anew.
                 value = b"{}"

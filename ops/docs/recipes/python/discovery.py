@@ -32,7 +32,7 @@ def discover(db: Client, service: str) -> Generator[list[str], None, None]:
     """Yield the sorted addresses of a service: at once, and after each change."""
     live: set[str] = set()
     last = None
-    with closing(db.watch(key_prefix("service", service))) as updates:
+    with closing(db.watch(key_prefix("service", service), relist=True)) as updates:
         for update in updates:
             if update.reset:  # The watch lists all keys anew.
                 live.clear()

@@ -18,7 +18,7 @@ def relay(db: Client, publish: Callable[[str, str], None]) -> None:
     `publish` must return only when the receiver has the event. The relay runs until an exception: then call it again.
     """
     # A watch reports the existing keys, and then each new key, whatever its name.
-    with closing(db.watch("outbox/")) as updates:
+    with closing(db.watch("outbox/", relist=True)) as updates:
         for update in updates:
             for change in update.changes:
                 # The read skips an event that has been published meanwhile.

@@ -31,7 +31,7 @@ def open_index(path: str) -> sqlite3.Connection:
 def feed(client: Client, index: sqlite3.Connection) -> None:
     """Keep the index current, until an exception or the end of `client`. Another call continues the work."""
     tokens = dict(index.execute("SELECT tenant, token FROM tokens"))
-    with closing(client.watch_tenants("ticket/", resume_tokens=tokens)) as updates:
+    with closing(client.watch_tenants("ticket/", resume_tokens=tokens, relist=True)) as updates:
         for update in updates:
             if update.error:
                 log.warning("the tickets of %s wait: %s", update.tenant, update.error)

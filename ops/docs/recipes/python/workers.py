@@ -120,7 +120,7 @@ class Worker:
     async def _follow(self, shard: int) -> None:
         """Wait for the lease of a shard, and keep a copy of its tenants' jobs."""
         tenants = self.waiting[shard] = {}
-        updates = self.client.watch_tenants("job/", shard=shard, shards=SHARDS)
+        updates = self.client.watch_tenants("job/", shard=shard, shards=SHARDS, relist=True)
         try:
             async with self.client.lease(f"shard/{shard}") as lease, aclosing(updates):
                 async for update in updates:

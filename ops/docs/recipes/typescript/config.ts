@@ -33,7 +33,7 @@ export async function setConfig(db: Client, config: Config): Promise<void> {
 export async function* followConfig(db: Client): AsyncGenerator<Config, void> {
   let text = "{}";
   let last: string | undefined;
-  for await (const { changes, reset, resync } of db.watch(KEY)) {
+  for await (const { changes, reset, resync } of db.watch(KEY, { relist: true })) {
     if (reset) text = "{}"; // The watch lists all keys anew.
     for (const { key, entry } of changes) {
       // The prefix also matches longer keys. Unlike entry.text(), a TextDecoder does not throw for invalid UTF-8.

@@ -23,7 +23,7 @@ export async function register(db: Client, service: string, address: string, ttl
 export async function* discover(db: Client, service: string): AsyncGenerator<string[], void> {
   const live = new Set<string>();
   let last: Set<string> | undefined;
-  for await (const { changes, reset, resync } of db.watch(keyPrefix("service", service))) {
+  for await (const { changes, reset, resync } of db.watch(keyPrefix("service", service), { relist: true })) {
     if (reset) live.clear(); // The watch lists all keys anew.
     for (const { key, entry } of changes) {
       const address = String(splitKey(key).at(-1));

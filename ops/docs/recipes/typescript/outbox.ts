@@ -18,7 +18,7 @@ export async function placeOrder(db: Client, id: string, order: string): Promise
  */
 export async function relay(db: Client, publish: (id: string, event: string) => Promise<void>): Promise<void> {
   // A watch reports the existing keys, and then each new key, whatever its name.
-  for await (const { changes } of db.watch("outbox/")) {
+  for await (const { changes } of db.watch("outbox/", { relist: true })) {
     for (const { key, entry } of changes) {
       const event = entry && (await db.get(key)); // The read skips an event that has been published meanwhile.
       if (!event) continue;

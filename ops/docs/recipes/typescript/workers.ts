@@ -88,7 +88,8 @@ export class Worker {
   async #follow(shard: number, end: AbortSignal): Promise<void> {
     const tenants = new Map<string, JobsByKey>();
     const copy = async ({ signal }: { signal: AbortSignal }) => {
-      for await (const update of this.client.watchTenants({ prefix: "job/", shard, shards: SHARDS, signal })) {
+      const updates = this.client.watchTenants({ prefix: "job/", shard, shards: SHARDS, relist: true, signal });
+      for await (const update of updates) {
         if (update.error) console.warn(`the new jobs of ${update.tenant} wait: ${update.error}`);
         if (update.reset || update.tenantDeleted) tenants.delete(update.tenant);
         const jobs: JobsByKey = tenants.get(update.tenant) ?? new Map();

@@ -74,7 +74,7 @@ func TestWatchContinues(t *testing.T) {
 	address, _ := serve(t, e, "", nil)
 	c := dial(t, address, client.Options{})
 	var got string
-	for u, err := range c.Watch(testContext(t), client.WatchRequest{Prefix: "p", FromNow: true}) {
+	for u, err := range c.Watch(testContext(t), client.WatchRequest{Prefix: "p", FromNow: true, Relist: true}) {
 		if err != nil {
 			got += fmt.Sprint("end:", errors.Is(err, client.ErrTenantNotFound))
 			break
@@ -158,4 +158,51 @@ func TestSilentWatch(t *testing.T) {
 			t.Errorf("%d watches, want 3", watches)
 		}
 	})
+}
+
+func TestWatchEndsBeforeAListingCanHideADeletion(t *testing.T) {
+	listed := coord.WatchUpdate{Keys: []coord.KeyVersion{{Key: "a"}}, Resync: true}
+	synced := coord.WatchUpdate{Token: []byte("1")}
+	missed := client.ErrChangesMissed
+	type streams [][]coord.WatchUpdate
+	for name, c := range map[string]struct {
+		request client.WatchRequest
+		streams streams
+		updates int
+		want    error
+	}{
+		"resumed":      {client.WatchRequest{Token: "MQ"}, streams{{listed}}, 0, missed},
+		"from now":     {client.WatchRequest{FromNow: true}, streams{{synced, listed}}, 1, missed},
+		"running":      {client.WatchRequest{}, streams{{listed, synced, listed}}, 2, missed},
+		"interrupted":  {client.WatchRequest{}, streams{{listed}, {listed}}, 1, missed},
+		"without keys": {client.WatchRequest{}, streams{{{Resync: true}}, {listed}}, 2, client.ErrTenantNotFound},
+	} {
+		address, _ := serve(t, scriptedWatches(c.streams), "", nil)
+		updates := 0
+		for _, err := range dial(t, address, client.Options{}).Watch(testContext(t), c.request) {
+			if err == nil {
+				updates++
+			} else if !errors.Is(err, c.want) || updates != c.updates {
+				t.Errorf("%s: %v after %d updates, want %v after %d", name, err, updates, c.want, c.updates)
+			}
+		}
+	}
+}
+
+// scriptedWatches returns an engine that sends the updates of one stream to each watch, and then has no tenant.
+func scriptedWatches(streams [][]coord.WatchUpdate) *watched {
+	watch := func(_ context.Context, _ coord.WatchRequest, send func(coord.WatchUpdate) error) error {
+		if len(streams) == 0 {
+			return coord.ErrTenantNotFound
+		}
+		updates := streams[0]
+		streams = streams[1:]
+		for _, u := range updates {
+			if err := send(u); err != nil {
+				return err
+			}
+		}
+		return coord.ErrShuttingDown
+	}
+	return &watched{newMemory(), watch}
 }

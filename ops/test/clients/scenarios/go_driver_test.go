@@ -111,7 +111,7 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 	case "named":
 		return drivers.Reply{}, namedCall(ctx, db, r)
 	case "watch":
-		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: r.Key, Values: true}) {
+		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: r.Key, Values: true, Relist: true}) {
 			if err != nil {
 				return drivers.Reply{}, err
 			}

@@ -110,7 +110,7 @@ func watch(t *testing.T, c *client.Client, prefix string) func(keys ...string) {
 	var watching sync.WaitGroup
 	t.Cleanup(watching.Wait)
 	watching.Go(func() {
-		for update, err := range c.Watch(t.Context(), client.WatchRequest{Prefix: prefix}) {
+		for update, err := range c.Watch(t.Context(), client.WatchRequest{Prefix: prefix, Relist: true}) {
 			if err != nil && t.Context().Err() == nil {
 				t.Errorf("watch: %v", err)
 			}

@@ -33,7 +33,7 @@ func (f *feed) follow() {
 	f.copied = map[string]bool{}
 	go func() {
 		for u, err := range f.client.WatchTenants(f.t.Context(), client.WatchTenantsRequest{
-			Tenants: "*", Prefix: feedPrefix,
+			Tenants: "*", Prefix: feedPrefix, Relist: true,
 		}) {
 			f.apply(&u, err)
 		}

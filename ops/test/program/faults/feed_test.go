@@ -21,7 +21,7 @@ type feed struct {
 }
 
 func (f *feed) run(ctx context.Context, c *client.Client) {
-	request := client.WatchTenantsRequest{Tenants: "*", Tokens: map[string]string{}}
+	request := client.WatchTenantsRequest{Tenants: "*", Tokens: map[string]string{}, Relist: true}
 	for ctx.Err() == nil {
 		for u, err := range c.WatchTenants(ctx, request) {
 			switch {

@@ -50,7 +50,8 @@ func (r *round) watch() (stop func()) {
 func (w *faultWatch) run(ctx context.Context, c *client.Client) {
 	token := ""
 	for ctx.Err() == nil {
-		for u, err := range c.Watch(ctx, client.WatchRequest{Prefix: w.prefix, Values: true, Token: token}) {
+		request := client.WatchRequest{Prefix: w.prefix, Values: true, Token: token, Relist: true}
+		for u, err := range c.Watch(ctx, request) {
 			if err != nil {
 				w.mu.Lock()
 				w.failed = err // no coordinator is there yet, or the test ends

@@ -29,6 +29,16 @@ def test_watch_resumes(connect: Connect, db: Client, relay: Relay) -> None:
     eventually(lambda: not relay.connections)
 
 
+def test_resumed_watch_lists_again_only_if_asked(db: Client, blocking: Client, tenant: str) -> None:
+    blocking.create_tenant(f"{tenant}-other")
+    with closing(blocking.for_tenant(f"{tenant}-other").watch(from_now=True)) as updates:
+        token = next(updates).resume_token  # It says nothing about the changes of this tenant.
+    with pytest.raises(pairdb.ChangesMissed), closing(db.watch(resume_token=token)) as updates:
+        next(updates)
+    with closing(db.watch(resume_token=token, relist=True)) as updates:
+        assert next(updates).reset
+
+
 def test_silent_watch_reconnects(connect: Connect, db: Client, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> None:
     def swallow(data: bytes) -> bytes:
         return b"" if old <= relay.connections else data

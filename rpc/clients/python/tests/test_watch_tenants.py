@@ -349,3 +349,11 @@ def test_begun_watch_outlasts_a_rollback(watch: Watch, shops: Shops, relay: Rela
     relay.cut()
     shop.put("k", "v")
     assert not any(update.resync for update in until(updates, has("k")))
+
+
+def test_resumed_tenant_is_listed_again_only_if_asked(shops: Shops, watch: Watch) -> None:
+    shops.create("a", k="1")
+    unfinished = tokens([next(watch())])
+    with pytest.raises(pairdb.ChangesMissed, match=shops.id("a")):
+        next(watch(resume_tokens=unfinished))
+    assert next(watch(resume_tokens=unfinished, relist=True)).reset

@@ -238,6 +238,7 @@ export class Client implements Disposable {
   /**
    * Yields the existing keys with a prefix, and then the newest state of each key that changes, at least once.
    * Intermediate states may be skipped. After its first update, the watch outlasts any outage without missing a change.
+   * If the cluster cannot tell what has changed, it fails with `CHANGES_MISSED`, unless `relist` is set.
    * Leaving the loop ends the watch.
    */
   async *watch(prefix: string, options: WatchOptions = {}): AsyncGenerator<WatchUpdate, void> {

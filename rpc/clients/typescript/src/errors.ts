@@ -28,6 +28,7 @@ export type Reason =
   | "BAD_CERTIFICATE" // The settings for TLS fit no coordinator.
   | "UNEXPECTED_RESPONSE" // Something other than a coordinator has responded, as with a redirect.
   | "CANCELED" // The caller's signal has aborted.
+  | "CHANGES_MISSED" // A watch without `relist` would have to list all keys again.
   | "CLOSED" // The client or the mirror was closed.
   | "FORBIDDEN"
   | "IDEMPOTENCY_KEY_CONFLICT"

@@ -41,7 +41,7 @@ export class Mirror implements Iterable<[string, Entry]>, Disposable {
       }
       async function follow() {
         using scope = mirror.#scope;
-        for await (const update of watch(transport, prefix, { signal: scope.newSignal(), timeout })) {
+        for await (const update of watch(transport, prefix, { signal: scope.newSignal(), timeout, relist: true })) {
           const changed = mirror.#apply(update);
           // A watch that has begun outwaits any outage, but the caller must not wait for the first listing forever.
           scope.expireIn(mirror.age === Infinity ? transport.timeout({ timeout }) : Infinity, stalled);

@@ -13,7 +13,7 @@ import type { CallOptions } from "./options.js";
 import { backoff } from "./scope.js";
 import type { Transport } from "./transport.js";
 import type { Entry } from "./value.js";
-import type { Change, UpdateBody } from "./watch.js";
+import { type Change, changesMissed, type UpdateBody } from "./watch.js";
 
 export interface WatchTenantsOptions extends CallOptions {
   prefix?: string | undefined;
@@ -25,13 +25,15 @@ export interface WatchTenantsOptions extends CallOptions {
   shard?: number | undefined;
   /** Into how many parts the tenants are divided. The default is 1. */
   shards?: number | undefined;
+  /** As in `watch`. Without it, the whole watch fails as soon as one tenant would have to be listed again. */
+  relist?: boolean | undefined;
 }
 
 /** A group of one tenant's changes, or else the tenant's deletion, or else an error. */
 export interface TenantUpdate {
   tenant: string;
   changes: Change[];
-  /** A listing of the tenant's keys begins with this update: at the start, or if changes were missed. */
+  /** A listing of the tenant's keys begins with this update: at the start, or again with `relist`. */
   reset: boolean;
   /** The listing continues. Once it has ended, the tenant's keys that were not listed no longer exist. */
   resync: boolean;
@@ -67,6 +69,8 @@ export async function* watchTenants(
   const selection = { tenants, prefix, include_values: true, shard, shards };
   // The token of each tenant's last update that the caller has received.
   const tokens = new Map<string, string>(entriesOf(resumeTokens));
+  // The tenants of which the caller may know a key, whose deletion a new listing would hide.
+  const known = new Set(tokens.keys());
   // A fetch uses another tenant's handle, but must end with this one.
   using scope = transport.scope(options.signal);
   const fetching = { signal: scope.newSignal(), timeout: transport.timeout(options) };
@@ -82,6 +86,7 @@ export async function* watchTenants(
         yield updateOf(event.tenant_id, { error: decodeError(event.error) });
       } else if (event?.tenant_deleted) {
         tokens.delete(event.tenant_id);
+        known.delete(event.tenant_id);
         backlogs.delete(event.tenant_id);
         yield updateOf(event.tenant_id, { tenantDeleted: true });
       } else if (event) {
@@ -99,6 +104,8 @@ export async function* watchTenants(
         while (backlog.ready && performance.now() < yieldAt) {
           const update = await backlog.take();
           scope.throwIfAborted();
+          if (update.reset && known.has(tenant) && !options.relist) throw changesMissed(tenant);
+          if (update.changes.length > 0) known.add(tenant);
           if (update.resumeToken) tokens.set(tenant, update.resumeToken);
           yield update;
         }

@@ -1,4 +1,5 @@
 import { expect } from "./arguments.js";
+import { PairDBError } from "./errors.js";
 import { events, reconnecting } from "./events.js";
 import { get } from "./keys.js";
 import type { CallOptions } from "./options.js";
@@ -10,13 +11,18 @@ export interface WatchOptions extends CallOptions {
   fromNow?: boolean | undefined;
   /** Continues after the update that had this token. */
   resumeToken?: string | undefined;
+  /**
+   * Lists all keys again if changes may have been missed, instead of failing with `CHANGES_MISSED`.
+   * A listing names no deleted keys, so a caller that keeps a copy must then obey `reset` and `resync`.
+   */
+  relist?: boolean | undefined;
 }
 
 /** A group of changes. An update arrives at least every 15 s, even without changes. */
 export interface WatchUpdate {
   changes: Change[];
   /**
-   * All existing keys are being listed: at the beginning, and when changes may have been missed. At the first
+   * All existing keys are being listed: at the beginning, and again with `relist`. At the first
    * update without `resync`, a key that was not listed no longer exists.
    */
   resync: boolean;
@@ -53,8 +59,16 @@ export function track(ahead: Map<string, boolean>, key: string, event?: string, 
   if (ahead.size > MAX_AHEAD) ahead.delete(ahead.keys().next().value!);
 }
 
+export function changesMissed(tenant: string): PairDBError {
+  const what = `the watch of tenant ${JSON.stringify(tenant)} may have missed changes`;
+  const remedy = "begin with an empty copy and no token, or pass relist: true and obey reset";
+  return new PairDBError("CHANGES_MISSED", `${what}, and a new listing would not name the deleted keys; ${remedy}`);
+}
+
 export function watch(transport: Transport, prefix: string, options: WatchOptions): AsyncGenerator<WatchUpdate, void> {
   let { fromNow, resumeToken } = options;
+  // Once the caller may know a key, a new listing could hide that key's deletion.
+  let knowsKeys = Boolean(resumeToken || fromNow);
   // A value that is too large for an event is fetched, and may be newer than the next events. Such a key is fetched
   // for each of its events, until the stream has caught up.
   const ahead = new Map<string, boolean>();
@@ -65,6 +79,8 @@ export function watch(transport: Transport, prefix: string, options: WatchOption
     const request = { path: "watch", query, headers: { "Last-Event-ID": resumeToken } };
     for await (const event of events(transport, request, options)) {
       const { changes: bodies = [], resync = false }: UpdateBody = JSON.parse(event.data || "{}");
+      const reset = resync && !listing;
+      if (reset && knowsKeys && !options.relist) throw changesMissed(transport.tenant);
       const changes: Change[] = [];
       for (const { key, deleted, expired, value_omitted, ...body } of bodies) {
         let entry = deleted ? undefined : transport.values.entry(key, body);
@@ -77,7 +93,8 @@ export function watch(transport: Transport, prefix: string, options: WatchOption
       // An event of a resync has no id, so an interrupted listing begins again.
       resumeToken = event.id || undefined;
       fromNow = false;
-      yield { changes, resync, reset: resync && !listing, resumeToken };
+      knowsKeys ||= changes.length > 0;
+      yield { changes, resync, reset, resumeToken };
       listing = resync;
     }
   });

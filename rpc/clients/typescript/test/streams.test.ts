@@ -83,6 +83,22 @@ test("a watch that cannot begin fails", async () => {
   await assert.rejects(cluster.connect({ tenant: "nobody" }).watch("").next(), { reason: "TENANT_NOT_FOUND" });
 });
 
+test("a watch lists again only if it is asked to", async (t) => {
+  const link = await Link.to(t, http);
+  await db.put("a", 1);
+  using client = cluster.connect({ addresses: link.address });
+  const [strict, relisting] = [client.watch(""), client.watch("", { relist: true })];
+  const { resumeToken } = await next(strict, (update) => update.resumeToken);
+  await next(relisting, (update) => update.resumeToken);
+
+  link.cut();
+  await cluster.reset(); // The cluster forgets the keys without deleting them.
+  const reset = (watch: AsyncIterator<WatchUpdate>) => next(watch, (update) => update.reset);
+  await assert.rejects(reset(strict), { reason: "CHANGES_MISSED" });
+  await assert.rejects(reset(client.watch("", { resumeToken })), { reason: "CHANGES_MISSED" });
+  await reset(relisting);
+});
+
 test("a mirror drops the keys that a resync does not list, in one step", async (t) => {
   const link = await Link.to(t, http);
   await db.putMany({ "m/a": 1, "m/b": 2, other: 3 });

@@ -93,6 +93,14 @@ test("a tenant's listing begins with a reset, and keeps to the prefix", async (t
   assert.deepEqual([resetsOf(taken), valuesOf(taken)], [["shop-a"], { job: "1" }]);
 });
 
+test("a resumed tenant is listed again only if the caller asks", async (t) => {
+  clocks(t);
+  await create("shop-a", { job: "1" });
+  const resumeTokens = tokensOf(await take(watch(t, db), () => true)); // The listing is unfinished.
+  await assert.rejects(watch(t, db, { resumeTokens }).next(), { reason: "CHANGES_MISSED" });
+  assert.deepEqual(resetsOf(await take(watch(t, db, { resumeTokens, relist: true }), listed(1))), ["shop-a"]);
+});
+
 test("a new tenant joins a watch", async (t) => {
   clocks(t);
   await create("shop-a");

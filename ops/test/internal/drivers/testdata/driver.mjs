@@ -82,7 +82,7 @@ async function run(r, send) {
       return void (await calls[r.value]());
     }
     case "watch":
-      for await (const { changes } of db.watch(r.key)) {
+      for await (const { changes } of db.watch(r.key, { relist: true })) {
         for (const { key, entry } of changes) send({ key, value: entry?.text(), deleted: !entry });
       }
       throw new Error("the watch has ended");

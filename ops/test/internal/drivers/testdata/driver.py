@@ -112,7 +112,7 @@ def run_blocking(r):
             case "named":
                 named_call(db, r)
             case "watch":
-                for update in db.watch(r["key"]):
+                for update in db.watch(r["key"], relist=True):
                     send_changes(r, update)
             case "lease":
                 with db.lease(r["key"], ttl=r["millis"] / 1000) as lease:
@@ -150,7 +150,7 @@ async def run_async(r):
             case "named":
                 await named_call(db, r)
             case "watch":
-                async for update in db.watch(r["key"]):
+                async for update in db.watch(r["key"], relist=True):
                     send_changes(r, update)
             case "lease":
                 async with db.lease(r["key"], ttl=r["millis"] / 1000) as lease:

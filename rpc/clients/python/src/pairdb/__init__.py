@@ -32,6 +32,7 @@ from ._commit import (
 )
 from ._entry import Duration, Entry
 from ._errors import (
+    ChangesMissed,
     ClientClosed,
     ConditionNotMet,
     Contention,
@@ -76,6 +77,7 @@ __all__ = [
     "AsyncLease",
     "AsyncTransaction",
     "Change",
+    "ChangesMissed",
     "Client",
     "ClientClosed",
     "Codec",

@@ -31,7 +31,7 @@ _RULES: list[tuple[str, str, Callable[[Any], object]]] = [
     ("lease tenant? holder? idempotency_key? resume_token?", "a string that is not empty", lambda v: _text(v) and v),
     ("version if_version", "the version of an entry", lambda v: _text(v) and re.fullmatch("[!#-~]+", v)),
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
-    ("metadata atomic include_values audit scan unique", "a bool", lambda v: isinstance(v, bool)),
+    ("metadata atomic include_values audit scan unique relist", "a bool", lambda v: isinstance(v, bool)),
     ("delta initial fencing_token min? max?", "an int", _integer),
     ("limit? offset shard", "an int of at least 0", lambda v: _integer(v) and v >= 0),
     ("tenant_id tenants?", "a string that is not empty", lambda v: _text(v) and v),

@@ -100,6 +100,12 @@ class LeaseLost(PairDBError):
     reason = "LEASE_LOST"
 
 
+class ChangesMissed(PairDBError):
+    """A watch without `relist` would have to list all keys again, which would not name the deleted ones."""
+
+    reason = "CHANGES_MISSED"
+
+
 class Unauthenticated(PairDBError):
     """The token is missing, expired or not signed by a known key."""
 

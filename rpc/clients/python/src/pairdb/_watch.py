@@ -9,7 +9,7 @@ from typing import Any
 
 from ._arguments import header
 from ._entry import Duration, Entry, decode_entry
-from ._errors import ClientClosed, DeadlineExceeded, PairDBError
+from ._errors import ChangesMissed, ClientClosed, DeadlineExceeded, PairDBError
 from ._events import events
 from ._help import internal
 from ._http import Request
@@ -36,7 +36,7 @@ class WatchUpdate:
 
     changes: list[Change]
     reset: bool
-    """Whether a listing of all existing keys begins with this update: at the start, or if changes were missed."""
+    """Whether a listing of all existing keys begins with this update: at the start, or again with `relist`."""
     resync: bool
     """Whether the listing continues. Once it has ended, the keys that were not listed no longer exist."""
     resume_token: str | None
@@ -44,7 +44,7 @@ class WatchUpdate:
 
 
 async def watch(
-    session: Session, prefix: str = "", *, from_now: bool = False, resume_token: str | None = None
+    session: Session, prefix: str = "", *, from_now: bool = False, resume_token: str | None = None, relist: bool = False
 ) -> AsyncGenerator[WatchUpdate, None]:
     """Iterate over the changes of the keys with a prefix, beginning with all existing keys.
 
@@ -53,20 +53,35 @@ async def watch(
 
     A broken or silent connection is replaced without missing a change. The watch fails only if the first update
     does not arrive within the client's timeout, or after a permanent error such as TenantNotFound.
+
+    If the cluster cannot tell what has changed, the watch raises ChangesMissed. With `relist`, it lists all keys again
+    instead. A listing names no deleted keys, so a caller that keeps a copy must then obey `reset` and `resync`.
     """
     request = Request("GET", "watch", {"prefix": prefix, "include_values": True, "from_now": from_now})
     request.fields["resume_token"] = resume_token and header("resume_token", resume_token)
     resync = False
+    knows_keys = bool(resume_token) or from_now  # Once the caller may know a key, a listing could hide its deletion.
     ahead: dict[str, str] = {}
     async with aclosing(events(session, request)) as stream:
         async for event, first in stream:
             body: Any = json.loads(event["data"]) if event.get("data") else {"changes": [], "resync": False}
             reset = (first and not resume_token and not from_now) or (body["resync"] and (first or not resync))
+            if reset and knows_keys and not relist:
+                raise changes_missed(session.tenant_id)
+            knows_keys = knows_keys or bool(body["changes"])
+
             resync, from_now = body["resync"], False
             resume_token = None if resync else event.get("id", resume_token)  # An interrupted listing begins again.
             request.fields.update(from_now=False, resume_token=resume_token)
             changes = [await _change(session, change, ahead) for change in body["changes"]]
             yield WatchUpdate(changes, reset, resync, resume_token)
+
+
+def changes_missed(tenant: str) -> ChangesMissed:
+    return ChangesMissed(
+        f"the watch of tenant {tenant!r} may have missed changes, and a new listing would not name the deleted keys; "
+        "begin with an empty copy and no token, or pass relist=True and obey reset"
+    )
 
 
 async def _change(session: Session, body: Mapping[str, Any], ahead: dict[str, str]) -> Change:
@@ -170,7 +185,7 @@ async def mirror(session: Session, prefix: str = "", *, timeout: Duration | None
         try:
             while not isinstance(mirrored.error, ClientClosed):
                 try:
-                    await mirrored._follow(watch(session, prefix), settled.set)
+                    await mirrored._follow(watch(session, prefix, relist=True), settled.set)
                 except PairDBError as error:
                     log.warning("the mirror of %r has failed: %s", prefix, error)
                     mirrored.error = error

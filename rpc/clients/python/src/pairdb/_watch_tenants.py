@@ -20,7 +20,7 @@ from ._events import events
 from ._http import Request
 from ._keys import read
 from ._session import Session, backoff
-from ._watch import Change
+from ._watch import Change, changes_missed
 
 _PATIENCE_SECONDS = 2
 """How long a tenant's fetch may hold up the other tenants at first."""
@@ -36,7 +36,7 @@ class TenantUpdate:
     tenant: str
     changes: list[Change] = field(default_factory=list)
     reset: bool = False
-    """Whether a listing of the tenant's keys begins with this update: at the start, or if changes were missed."""
+    """Whether a listing of the tenant's keys begins with this update: at the start, or again with `relist`."""
     resync: bool = False
     """Whether the listing continues. Once it has ended, the tenant's keys that were not listed no longer exist."""
     resume_token: str | None = None
@@ -55,6 +55,7 @@ def watch_tenants(
     resume_tokens: Mapping[str, str] | None = None,
     shard: int = 0,
     shards: int = 1,
+    relist: bool = False,
 ) -> AsyncGenerator[TenantUpdate, None]:
     """Iterate over the changes of the keys with a prefix, in all tenants that match a pattern such as "shop-*".
 
@@ -63,6 +64,7 @@ def watch_tenants(
     counted from 0. An access token needs a grant for all tenants.
 
     One tenant's failure is an update with `error`. Otherwise the watch reconnects and fails as `watch` does.
+    Without `relist`, it raises ChangesMissed as soon as one tenant would have to be listed again.
 
     A value that is too large for an event is fetched. If its key has changed again by then, the change is left out,
     even from a listing, and a later update has the key's new state.
@@ -72,15 +74,18 @@ def watch_tenants(
     if shard >= shards:
         raise InvalidRequest(f"shard is {shard}, want less than shards, which is {shards}")
     selection = {"tenants": tenants, "prefix": prefix, "include_values": True, "shard": shard, "shards": shards}
-    return _TenantsWatch(session, selection, dict(resume_tokens or {})).updates()
+    return _TenantsWatch(session, selection, dict(resume_tokens or {}), relist).updates()
 
 
 class _TenantsWatch:
-    def __init__(self, session: Session, selection: Mapping[str, object], tokens: dict[str, str]) -> None:
+    def __init__(self, session: Session, selection: Mapping[str, object], tokens: dict[str, str], relist: bool) -> None:
         self._session = session
         self._selection = selection
         self._tokens = tokens
         """The token of each tenant's last update that the caller has received."""
+        self._relist = relist
+        self._known = set(tokens)
+        """The tenants of which the caller may know a key, whose deletion a new listing would hide."""
         self._backlogs: dict[str, _Backlog] = {}
         self._request = Request("POST", "/v1/watch", since="0.6.0")
 
@@ -95,8 +100,7 @@ class _TenantsWatch:
                     yield_at = monotonic() + _PATIENCE_SECONDS
                     while backlog.events and backlog.retry_at <= monotonic() < yield_at:
                         update = await backlog.take()
-                        if update.resume_token:
-                            self._tokens[tenant] = update.resume_token
+                        self._pass(update)
                         yield update
                     if not backlog.events:
                         del self._backlogs[tenant]
@@ -104,6 +108,15 @@ class _TenantsWatch:
                 if sum(backlog.size for backlog in self._backlogs.values()) > _MAX_BACKLOG_BYTES:
                     # The stream reconnects after a temporary error. Its first event is only a heartbeat.
                     await stream.athrow(error_for("OVERLOADED", "too many updates wait for large values"))
+
+    def _pass(self, update: TenantUpdate) -> None:
+        """Note that the caller gets an update, or raise ChangesMissed if the caller must not."""
+        if update.reset and update.tenant in self._known and not self._relist:
+            raise changes_missed(update.tenant)
+        if update.changes:
+            self._known.add(update.tenant)
+        if update.resume_token:
+            self._tokens[update.tenant] = update.resume_token
 
     def _prepare_connection(self) -> None:
         self._backlogs.clear()  # The coordinator sends all that follows the tokens again.
@@ -117,6 +130,7 @@ class _TenantsWatch:
             return TenantUpdate(tenant, error=decode_error(body["error"]))
         if body.get("tenant_deleted"):
             self._tokens.pop(tenant, None)
+            self._known.discard(tenant)
             self._backlogs.pop(tenant, None)
             return TenantUpdate(tenant, tenant_deleted=True)
 
