@@ -93,7 +93,7 @@ type TenantSpec struct {
 	ReplicationFactor int
 	PartitionBy       ring.PartitionRule
 	Audit             bool
-	Closed            bool
+	State             TenantState
 	// Tentative makes the store create a tentative record (see TenantRecord.Tentative). Only the engine sets it.
 	Tentative bool
 }

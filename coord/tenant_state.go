@@ -10,11 +10,25 @@ import (
 // The metadata store and the storage nodes keep it as JSON, so a further field needs no migration.
 type TenantState struct {
 	// Closed refuses the requests of clients with ErrTenantClosed (see guard.Open).
-	Closed bool `json:"closed,omitempty"`
-	// Restored is the id of the last backup of which the tenant has got all keys, or empty.
-	Restored string `json:"restored,omitempty"`
+	Closed  bool         `json:"closed,omitempty"`
+	Restore RestoreState `json:"restore,omitzero"`
 	// Undone has the periods of the latest undos. Unused elements are zero.
 	Undone UndonePeriods `json:"undone,omitzero"`
+}
+
+// RestoreState is what a tenant has got from backups. The command "restore" chooses the strings.
+type RestoreState struct {
+	// Origin identifies the tenant from whose backups this one has been filled.
+	Origin string `json:"origin,omitempty"`
+	// RecordsKeyspace, unless empty, replaces the keyspace in the names of the tenant's idempotency records on the
+	// storage nodes. It is that of the first tenant in a line of restores, whose records have kept their names.
+	RecordsKeyspace string `json:"records_keyspace,omitempty"`
+	// Restored names the last backup of which the tenant has got all keys.
+	Restored string `json:"restored,omitempty"`
+	// Restoring names the backup of which the tenant may have only some keys.
+	Restoring string `json:"restoring,omitempty"`
+	// Reopens is set if the tenant is closed only for a restore, and not by an operator or for a move.
+	Reopens bool `json:"reopens,omitempty"`
 }
 
 // UndonePeriod is a period whose writes an undo may have taken back. All times are Unix nanoseconds.
@@ -52,8 +66,8 @@ func (u *UndonePeriods) add(p UndonePeriod, now time.Time) {
 
 // StateChange contains new values of a TenantState. A nil field does not change.
 type StateChange struct {
-	Closed   *bool
-	Restored *string
+	Closed  *bool
+	Restore *RestoreState
 	// Undone is added to the periods. The engine sets its field Until.
 	Undone *UndonePeriod
 }
@@ -62,9 +76,13 @@ type StateChange struct {
 func (c StateChange) Apply(s TenantState, now time.Time) TenantState {
 	if c.Closed != nil {
 		s.Closed = *c.Closed
+		s.Restore.Reopens = false // Whoever has closed the tenant last decides when it opens.
 	}
-	if c.Restored != nil {
-		s.Restored = *c.Restored
+	if !s.Closed {
+		s.Restore.Restoring = "" // Whoever opens a tenant accepts its keys as they are.
+	}
+	if c.Restore != nil {
+		s.Restore = *c.Restore
 	}
 	if c.Undone != nil {
 		s.Undone.add(*c.Undone, now)

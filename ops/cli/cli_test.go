@@ -733,17 +733,17 @@ func TestAdministration(t *testing.T) {
 		{"tenant create t", &pb.CreateTenantResponse{TenantId: "t", ReplicationFactor: 3},
 			`tenant_id:"t"`, "created tenant t, replication factor 3\n"},
 		{"tenant set t -frozen", &pb.SetTenantResponse{TenantId: "t", Frozen: true},
-			`tenant_id:"t" frozen:true`, "tenant t: frozen=true audit=false\n"},
+			`tenant_id:"t" frozen:true`, "tenant t: frozen=true audit=false closed=false\n"},
 		{"tenant set t -audit=false", &pb.SetTenantResponse{TenantId: "t"},
-			`tenant_id:"t" audit:false`, "tenant t: frozen=false audit=false\n"},
+			`tenant_id:"t" audit:false`, "tenant t: frozen=false audit=false closed=false\n"},
 		{"tenant get t", tenant, `tenant_id:"t"`,
-			"TENANT  REPLICAS  PARTITION  FROZEN  AUDIT  CREATED               UPDATED\n" +
-				"t       3         key        false   false  2026-01-01T00:00:00Z  2026-01-01T00:00:01Z\n"},
+			"TENANT  REPLICAS  PARTITION  FROZEN  CLOSED  AUDIT  CREATED               UPDATED\n" +
+				"t       3         key        false   false   false  2026-01-01T00:00:00Z  2026-01-01T00:00:01Z\n"},
 		{
 			"tenant list", &pb.ListTenantsResponse{Tenants: []*pb.GetTenantResponse{tenant}},
 			`page_size:500 include_sizes:true`,
-			"TENANT  REPLICAS  PARTITION  FROZEN  AUDIT  CREATED               UPDATED               SIZE\n" +
-				"t       3         key        false   false  2026-01-01T00:00:00Z  2026-01-01T00:00:01Z  -\n",
+			"TENANT  REPLICAS  PARTITION  FROZEN  CLOSED  AUDIT  CREATED               UPDATED               SIZE\n" +
+				"t       3         key        false   false   false  2026-01-01T00:00:00Z  2026-01-01T00:00:01Z  -\n",
 		},
 		{
 			"tenant set-rf t 2",

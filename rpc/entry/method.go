@@ -112,12 +112,12 @@ var methods = slices.Concat(
 	Method{Operation: OperationAdmin, access: accessAdmin, confirmsToken: true}.named(
 		"CreateTenant", "UpdateReplicationFactor", "DeleteTenant", "SetTenantLimits", "ApplyZones", "FinishUpgrade",
 		"SwitchIdempotencyStore", "RevokeTokens", "SetTenant", "CreateIndex", "DeleteIndex"),
-	readsMetadata(accessAdmin, nil).named("ListRevocations", "PlanNodeChange"),
+	readsMetadata(accessAdmin, nil).named("PlanNodeChange"),
 	readsMetadata(accessTenantOrAdmin, observerRoles).named("GetTenant", "GetTenantLimits"),
 	readsMetadata(accessAdmin, observerRoles).named("ListTenants", "GetStatus", "ListIndexes"),
 	readsMetadata(accessAdmin, monitorRoles).named(
 		"ListStorageNodes", "GetMigrationStatus", "ListMigrations", "GetUpgradeStatus", "ListCoordinators"),
-	readsMetadata(accessAdmin, backupRoles).named("BeginBackup", "EndBackup"),
+	readsMetadata(accessAdmin, backupRoles).named("BeginBackup", "EndBackup", "ListRevocations"),
 )
 
 // readsMetadata returns a method that changes nothing, and shows no key or value.

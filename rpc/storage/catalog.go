@@ -24,7 +24,7 @@ func tenantMessage(r coord.TenantRecord) *storagepb.TenantRecord {
 		Id: r.ID, Generation: r.Generation, Deleted: r.Deleted, ReplicationFactor: int32(r.ReplicationFactor),
 		Since: r.Since, CreatedAt: r.CreatedAt, UpdatedAt: r.UpdatedAt, PartitionBy: uint32(r.PartitionBy),
 		Frozen: r.Frozen, Audit: r.Audit,
-		Closed: r.State.Closed, Restored: r.State.Restored, Undone: undoneMessages(r.State.Undone),
+		Closed: r.State.Closed, Restore: restoreMessage(r.State.Restore), Undone: undoneMessages(r.State.Undone),
 		OperationsPerSecond: r.Limits.OperationsPerSecond, BytesPerSecond: r.Limits.BytesPerSecond,
 		Concurrency: r.Limits.Concurrency, StoredBytes: r.Limits.StoredBytes,
 	}
@@ -35,12 +35,29 @@ func readTenant(m *storagepb.TenantRecord) coord.TenantRecord {
 		ID: strings.Clone(m.Id), Generation: m.Generation, Deleted: m.Deleted,
 		ReplicationFactor: int(m.ReplicationFactor), PartitionBy: ring.PartitionRule(m.PartitionBy),
 		Frozen: m.Frozen, Audit: m.Audit,
-		State: coord.TenantState{Closed: m.Closed, Restored: strings.Clone(m.Restored), Undone: readUndone(m.Undone)},
+		State: coord.TenantState{Closed: m.Closed, Restore: readRestore(m.Restore), Undone: readUndone(m.Undone)},
 		Since: m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
 		Limits: coord.TenantLimits{
 			OperationsPerSecond: m.OperationsPerSecond, BytesPerSecond: m.BytesPerSecond,
 			Concurrency: m.Concurrency, StoredBytes: m.StoredBytes,
 		},
+	}
+}
+
+func restoreMessage(s coord.RestoreState) *storagepb.RestoreState {
+	if s == (coord.RestoreState{}) {
+		return nil
+	}
+	return &storagepb.RestoreState{
+		Origin: s.Origin, RecordsKeyspace: s.RecordsKeyspace, Restored: s.Restored, Restoring: s.Restoring,
+		Reopens: s.Reopens,
+	}
+}
+
+func readRestore(m *storagepb.RestoreState) coord.RestoreState {
+	return coord.RestoreState{
+		Origin: strings.Clone(m.GetOrigin()), RecordsKeyspace: strings.Clone(m.GetRecordsKeyspace()),
+		Restored: strings.Clone(m.GetRestored()), Restoring: strings.Clone(m.GetRestoring()), Reopens: m.GetReopens(),
 	}
 }
 

@@ -127,8 +127,8 @@ func (s *Store) CreateTenant(ctx context.Context, spec coord.TenantSpec, epoch u
 				return err
 			}
 		}
-		t.Closed = spec.Closed
-		if spec.Closed {
+		t.TenantState = spec.State
+		if spec.State != (coord.TenantState{}) {
 			if err := tx.Exec(setState, id, encodeState(t.TenantState)); err != nil {
 				return err
 			}

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -18,7 +19,8 @@ type Revocations struct {
 }
 
 // Revoke ends the tokens of r's subject or tenant that are issued before the next whole second, once a majority of the
-// nodes knows it. The results are r with that second, and the time until then. Revoke ignores coord.MaxRevocations.
+// nodes knows it. An earlier r.Before stays, unless it is 0. The results are r with that second, and the time until
+// then. Revoke ignores coord.MaxRevocations.
 func (v Revocations) Revoke(ctx context.Context, r coord.Revocation) (coord.Revocation, time.Duration, error) {
 	return v.revokeIf(ctx, r, func() error { return nil })
 }
@@ -42,11 +44,13 @@ func (v Revocations) RevokeKeyspace(ctx context.Context, keyspace string) (coord
 func (v Revocations) revokeIf(
 	ctx context.Context, r coord.Revocation, check func() error,
 ) (coord.Revocation, time.Duration, error) {
+	given := r.Before
 	err := v.Catalog.changeTenant(ctx, r.Record().ID, func() error {
 		if err := v.CheckClock(); err != nil {
 			return err
 		}
-		r.Before = v.Now().Unix() + 1
+		next := v.Now().Unix() + 1
+		r.Before = min(cmp.Or(given, next), next)
 		if err := check(); err != nil {
 			return err
 		}
@@ -81,6 +85,14 @@ func (v Revocations) Admit(r coord.Revocation) error {
 func (v Revocations) List(ctx context.Context) ([]coord.Revocation, error) {
 	held, err := v.Catalog.fromNodes(ctx, everything, decisive)
 	return held.stored.revocations(), err
+}
+
+// Known returns the revocations that this coordinator has seen, without I/O.
+func (v Revocations) Known() []coord.Revocation {
+	m := &v.Catalog.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.seen.revocations()
 }
 
 func (s *state) revocations() (all []coord.Revocation) {

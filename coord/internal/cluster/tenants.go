@@ -60,7 +60,7 @@ func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coor
 		return coord.Tenant{}, err
 	}
 
-	if spec.Closed {
+	if spec.State != (coord.TenantState{}) {
 		if err := t.checkStateVersion(ctx); err != nil {
 			return coord.Tenant{}, err
 		}

@@ -133,6 +133,24 @@ func (s Indexes) SetChecked(ctx context.Context, x coord.Index, flaggedIn uint64
 	})
 }
 
+// ForgetChecks precedes writes to a tenant that pass its unique indexes. A later declaration then checks all keys.
+func (s Indexes) ForgetChecks(ctx context.Context, tenant string) error {
+	vouches := func(x coord.Index) bool { return x.Checked && x.Tenants.Match(tenant) }
+	if !slices.ContainsFunc(s.Known(), vouches) {
+		return nil
+	}
+	return s.change(ctx, func(t *coord.Topology) ([]coord.Index, error) {
+		if !slices.ContainsFunc(t.Indexes, vouches) {
+			return nil, cluster.ErrUnchanged
+		}
+		all := slices.Clone(t.Indexes)
+		for i := range all {
+			all[i].Checked = all[i].Checked && !vouches(all[i])
+		}
+		return all, nil
+	})
+}
+
 // publish is like change, but returns only once every coordinator knows the definitions.
 func (s Indexes) publish(ctx context.Context, decide func(*coord.Topology) ([]coord.Index, error)) error {
 	err := s.change(ctx, decide)

@@ -48,6 +48,9 @@ func (s *Service) ImportVersions(
 	if req.Keyspace != "" { // The tenant may be deleted during a restore, and another customer may get its id.
 		ctx = guard.With(ctx, fence{guard.Of(ctx), guard.Keyspace(req.Keyspace)})
 	}
+	if err := s.Engine().Indexes.ForgetChecks(ctx, req.TenantId); err != nil {
+		return nil, err
+	}
 	result, err := s.Engine().Backups.Import(ctx, req.TenantId, versions)
 	if err != nil {
 		return nil, err

@@ -22,6 +22,8 @@ type Indexes interface {
 	// Delete fails with coord.ErrIndexNotFound if there is no such index.
 	// If the argument is unique, Delete removes only that flag.
 	Delete(context.Context, coord.Index) error
+	// ForgetChecks must precede writes to a tenant that pass its unique indexes.
+	ForgetChecks(ctx context.Context, tenant string) error
 	// List asks the storage nodes for the state of all indexes.
 	List(context.Context) []coord.IndexState
 }

@@ -16,21 +16,24 @@ import (
 type Revocations interface {
 	// Admit fails if the list is full.
 	Admit(coord.Revocation) error
-	// Revoke stores a revocation, whatever Admit says. It chooses the field Before, and returns the time until then.
+	// Revoke stores a revocation, whatever Admit says. It chooses Before if that is 0, and returns the time until then.
 	Revoke(context.Context, coord.Revocation) (coord.Revocation, time.Duration, error)
 	// RevokeKeyspace is like Revoke for the tenant of a keyspace. It chooses Before while that tenant exists, or fails.
 	RevokeKeyspace(ctx context.Context, keyspace string) (coord.Revocation, time.Duration, error)
 	List(context.Context) ([]coord.Revocation, error)
+	// Known is like List, but may lack the latest revocations, and needs no storage node.
+	Known() []coord.Revocation
 }
 
 // RevokeTokens ends the tokens that were issued until now for a subject or a tenant. A token that is issued after the
 // return is valid. The warnings are for the operator.
 func (s *Service) RevokeTokens(ctx context.Context, req *pb.RevokeTokensRequest) (*pb.RevokeTokensResponse, error) {
-	r := coord.Revocation{Subject: req.Subject, Tenant: req.TenantId}
+	r := coord.Revocation{Subject: req.Subject, Tenant: req.TenantId, Before: req.IssuedBefore}
 	if err := checkRevocation(r); err != nil {
 		return nil, err
 	}
-	if err := s.Engine().Revocations.Admit(r); err != nil {
+	// The list may be full of deleted tenants that count only here. Whatever a cluster has held must be restorable.
+	if err := s.Engine().Revocations.Admit(r); err != nil && r.Before == 0 {
 		return nil, err
 	}
 	r, wait, err := s.Engine().Revocations.Revoke(ctx, r)
@@ -47,10 +50,12 @@ func (s *Service) RevokeTokens(ctx context.Context, req *pb.RevokeTokensRequest)
 
 // ListRevocations returns all revocations.
 func (s *Service) ListRevocations(
-	ctx context.Context, _ *pb.ListRevocationsRequest,
+	ctx context.Context, req *pb.ListRevocationsRequest,
 ) (*pb.ListRevocationsResponse, error) {
 	all, err := s.Engine().Revocations.List(ctx)
-	if err != nil {
+	if err != nil && req.GetAcceptDataLoss() {
+		all = s.Engine().Revocations.Known()
+	} else if err != nil {
 		return nil, err
 	}
 	resp := new(pb.ListRevocationsResponse)
@@ -65,7 +70,9 @@ func checkRevocation(r coord.Revocation) error {
 	switch {
 	case (r.Subject == "") == (r.Tenant == ""):
 		return check.Invalid("want either subject or tenant_id")
-	case r.Tenant == auth.AllTenants:
+	case r.Before < 0:
+		return check.Invalid("issued_before is %d, want a Unix time or 0", r.Before)
+	case r.Tenant == auth.AllTenants && r.Before == 0: // A backup can have the deletion of a tenant with this id.
 		return check.Invalid("tokens for all tenants are revoked only by their subject")
 	case r.Tenant != "":
 		return check.Tenant(r.Tenant)

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/guard"
@@ -31,8 +31,10 @@ func (s *Service) CreateTenant(ctx context.Context, req *pb.CreateTenantRequest)
 		return nil, fmt.Errorf("%w: partition_by: %w", coord.ErrInvalidRequest, err)
 	}
 
-	spec := coord.TenantSpec{
-		ID: req.TenantId, ReplicationFactor: int(factor), PartitionBy: rule, Audit: req.Audit, Closed: req.Closed,
+	spec := coord.TenantSpec{ID: req.TenantId, ReplicationFactor: int(factor), PartitionBy: rule, Audit: req.Audit}
+	spec.State.Closed = req.Closed
+	if spec.State.Restore, err = readRestore(req.Restore); err != nil {
+		return nil, err
 	}
 	tenant, err := s.Engine().Tenants.CreateTenant(ctx, spec)
 	if err != nil {
@@ -89,7 +91,7 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 		Frozen:            t.Frozen,
 		Audit:             t.Audit,
 		Closed:            t.Closed,
-		RestoredBackup:    t.Restored,
+		Restore:           restoreMessage(t.Restore),
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
 		Keyspace:          t.Keyspace,
@@ -221,7 +223,13 @@ func (s *Service) SetTenant(ctx context.Context, req *pb.SetTenantRequest) (*pb.
 func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
 	change := coord.SettingsChange{Frozen: req.Frozen, Audit: req.Audit}
 	change.Closed = req.Closed
-	change.Restored = req.RestoredBackup
+	if req.Restore != nil {
+		state, err := readRestore(req.Restore)
+		if err != nil {
+			return change, err
+		}
+		change.Restore = &state
+	}
 	if p := req.Undone; p != nil {
 		if p.From < 0 || p.To < p.From {
 			return change, check.Invalid("undone is from %d to %d, want 0 <= from <= to", p.From, p.To)
@@ -229,13 +237,34 @@ func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
 		change.Undone = &coord.UndonePeriod{From: p.From, To: p.To}
 	}
 
-	if id := req.GetRestoredBackup(); len(id) > coord.MaxIDBytes || !utf8.ValidString(id) {
-		return change, check.Invalid("restored_backup is no id, want at most %d bytes of UTF-8", coord.MaxIDBytes)
-	}
 	if change == (coord.SettingsChange{}) {
 		return change, check.Invalid("no setting is given, want frozen, closed or audit")
 	}
 	return change, check.Tenant(req.TenantId)
+}
+
+// readRestore validates and copies a state, which may be nil.
+func readRestore(m *pb.RestoreState) (coord.RestoreState, error) {
+	s := coord.RestoreState{
+		Origin: strings.Clone(m.GetOrigin()), RecordsKeyspace: strings.Clone(m.GetRecordsKeyspace()),
+		Restored: strings.Clone(m.GetRestored()), Restoring: strings.Clone(m.GetRestoring()), Reopens: m.GetReopens(),
+	}
+	return s, cmp.Or(
+		check.Text("restore.origin", s.Origin, 0, coord.MaxIDBytes),
+		check.Text("restore.records_keyspace", s.RecordsKeyspace, 0, coord.MaxTenantBytes+coord.MaxKeyspaceBytes),
+		check.Text("restore.restored", s.Restored, 0, coord.MaxIDBytes),
+		check.Text("restore.restoring", s.Restoring, 0, coord.MaxIDBytes),
+	)
+}
+
+func restoreMessage(s coord.RestoreState) *pb.RestoreState {
+	if s == (coord.RestoreState{}) {
+		return nil
+	}
+	return &pb.RestoreState{
+		Origin: s.Origin, RecordsKeyspace: s.RecordsKeyspace, Restored: s.Restored, Restoring: s.Restoring,
+		Reopens: s.Reopens,
+	}
 }
 
 // SetTenantLimits changes a tenant's own limits.

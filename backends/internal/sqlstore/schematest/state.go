@@ -17,13 +17,15 @@ func tenantStates(f fixture) {
 	f.must(err)
 
 	f.must(f.raise(f.store, coord.ClusterVersion8))
-	_, err = f.store.CreateTenant(ctx, coord.TenantSpec{ID: "new", ReplicationFactor: 3, Closed: true}, 0)
+	want := coord.TenantState{Closed: true, Restore: coord.RestoreState{Restoring: "b1"}}
+	_, err = f.store.CreateTenant(ctx, coord.TenantSpec{ID: "new", ReplicationFactor: 3, State: want}, 0)
 	f.must(err)
-	f.wantState("new", coord.TenantState{Closed: true})
+	f.wantState("new", want)
 
-	want := coord.TenantState{Closed: true, Restored: "b1", Undone: coord.UndonePeriods{{From: 1, To: 2, Until: 3}}}
+	want.Undone[0] = coord.UndonePeriod{From: 1, To: 2, Until: 3}
 	var changed coord.Tenant
-	for _, change := range []coord.StateChange{{Closed: new(true)}, {Restored: new("b1")}, {Undone: &want.Undone[0]}} {
+	changes := []coord.StateChange{{Closed: new(true)}, {Restore: &want.Restore}, {Undone: &want.Undone[0]}}
+	for _, change := range changes {
 		changed, err = f.store.SetTenant(ctx, "old", coord.SettingsChange{StateChange: change})
 		f.must(err)
 	}

@@ -27,7 +27,8 @@ const (
 	sparseManifestFormat      = 3 // since release 0.4.0, for partitions and sparse backups
 	indexedManifestFormat     = 4 // since release 0.5.0, for backups with an index
 	definitionsManifestFormat = 5 // since release 0.6.0, for backups that define secondary indexes
-	manifestFormat            = 6 // since release 0.7.0, for backups that define unique indexes
+	uniqueManifestFormat      = 6 // since release 0.7.0, for backups that define unique indexes
+	manifestFormat            = 7 // since release 0.8.0, for backups with idempotency records and revocations
 
 	maxNumber   = 1 << 53  // maxNumber limits Place.Number, so that the next number cannot overflow.
 	maxManifest = 64 << 20 // maxManifest is the size limit of a manifest in bytes.
@@ -58,7 +59,8 @@ type Manifest struct {
 	// HasDefinitions is set if the data defines secondary indexes. The manifest omits them, since a prefix is a part of
 	// keys.
 	HasDefinitions bool `json:"has_definitions,omitempty"`
-	HasUnique      bool `json:"has_unique,omitempty"` // HasUnique is set if one of those indexes is unique.
+	HasUnique      bool `json:"has_unique,omitempty"`  // HasUnique is set if one of those indexes is unique.
+	HasRecords     bool `json:"has_records,omitempty"` // HasRecords is format.Contents.Records.
 	// BegunFor lists the storage nodes for whose return the chain's full backup was made. They cause no further one.
 	BegunFor []string `json:"begun_for,omitempty"`
 
@@ -188,6 +190,9 @@ func encodeManifest(m *Manifest) (*storedManifest, error) {
 		version = definitionsManifestFormat
 	}
 	if m.HasUnique {
+		version = uniqueManifestFormat
+	}
+	if m.HasRecords {
 		version = manifestFormat
 	}
 	return &storedManifest{Format: version, Checksum: fmt.Sprintf("%x", sha256.Sum256(body)), Backup: body}, nil

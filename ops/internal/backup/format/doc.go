@@ -42,4 +42,5 @@
 // The header says 6 if the contents define secondary indexes, which only a cluster of version 6 can have. Their
 // entries are in no backup, because the storage nodes derive them from the records.
 // It says 7 if one of those indexes is unique, which needs cluster version 7. No backup has their guards.
+// Since cluster version 8, it says 8; see Contents.Records.
 package format

@@ -27,6 +27,7 @@ const (
 	formatIndexed     = 5 // A file of formatIndexed is like one of formatPartitioned, and ends with an index.
 	formatDefinitions = 6 // A file of formatDefinitions is like one of formatIndexed, and has Contents.Definitions.
 	formatUnique      = 7 // A file of formatUnique is like one of formatDefinitions, and defines a unique index.
+	formatRecords     = 8 // A file of formatRecords is like one of formatUnique, and has Contents.Records.
 
 	flagUndecided = 1 // The bit flagUndecided of a version's flags stores Version.Undecided.
 
@@ -138,6 +139,18 @@ type Contents struct {
 	// Definitions has the cluster's secondary indexes, oldest first, or those that apply to the tenant Only. An
 	// incremental backup repeats them all. They need Indexed, and release 0.5.0 cannot read a file that has any.
 	Definitions []coord.Index `json:"indexes,omitempty"`
+	// Records is set since cluster version 8. The versions then include the records of explicit idempotency keys, and
+	// the file has Revocations and the tenants' states. It needs Indexed, and release 0.7.0 cannot read such a file.
+	Records bool `json:"records,omitempty"`
+	// Revocations has those of all subjects, and of all tenants or the tenant Only. An incremental backup repeats them.
+	Revocations []Revocation `json:"revocations,omitempty"`
+}
+
+// Revocation is a coord.Revocation as a backup stores it.
+type Revocation struct {
+	Subject string `json:"subject,omitempty"`
+	Tenant  string `json:"tenant,omitempty"`
+	Before  int64  `json:"before"`
 }
 
 // HasUnique reports whether one of the definitions is unique. Release 0.6.0 cannot read such a file.
@@ -147,6 +160,9 @@ func (c *Contents) HasUnique() bool {
 
 // headerFormat returns the format in the file's header.
 func (c *Contents) headerFormat() uint32 {
+	if c.Records {
+		return formatRecords
+	}
 	if c.HasUnique() {
 		return formatUnique
 	}
@@ -198,6 +214,11 @@ type Tenant struct {
 	PartitionBy string `json:"partition_by,omitempty"`
 	// Audit means that the tenant's log of writes is on. Releases before 0.5.0 refuse a file with this field.
 	Audit bool `json:"audit,omitempty"`
+	// Frozen means that the tenant took no writes at the backup's moment. It and the next fields need Contents.Records.
+	Frozen bool `json:"frozen,omitempty"`
+	Closed bool `json:"closed,omitempty"`
+	// RecordsKeyspace is that of coord.RestoreState.
+	RecordsKeyspace string `json:"records_keyspace,omitempty"`
 }
 
 // PartitionByOf returns a tenant's rule as in Tenant.PartitionBy.

@@ -63,10 +63,10 @@ func NewReader(r io.Reader) (*Reader, error) {
 	switch {
 	case b.header < formatQuorum:
 		return nil, fmt.Errorf("%w: %d, of a build before 0.1.0", ErrUnknownFormat, b.header)
-	case b.header > formatUnique:
+	case b.header > formatRecords:
 		return nil, fmt.Errorf(
 			"%w: %d, but this release supports formats up to %d; use the newer release that wrote the file",
-			ErrUnknownFormat, b.header, formatUnique)
+			ErrUnknownFormat, b.header, formatRecords)
 	}
 	b.sum.Write(header)
 	b.offset = int64(headerBytes)

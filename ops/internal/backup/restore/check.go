@@ -38,8 +38,8 @@ type findings struct {
 	orders  map[string]*merge.KeyOrder
 }
 
-// read opens and checks a file, and counts the versions to restore. It passes each tenant's selected versions to see.
-func (r *job) read(ctx context.Context, path string, see func(string, []*format.Version)) (*source.File, error) {
+// read opens and checks a file, and counts the versions to restore.
+func (r *job) read(ctx context.Context, path string) (*source.File, error) {
 	paths := slices.Clone(r.paths)
 	if at := slices.Index(paths, path); at >= 0 {
 		paths[at] = "-"
@@ -58,7 +58,6 @@ func (r *job) read(ctx context.Context, path string, see func(string, []*format.
 			orders[tenant].Add(b.Versions.Versions)
 			versions := r.selected(b.Versions.Versions)
 			selected += int64(len(versions))
-			see(tenant, versions)
 			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
 				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w",
 					tenant, source.DisplayName(path), err)

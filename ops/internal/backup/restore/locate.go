@@ -41,6 +41,7 @@ func (r *job) locate(ctx context.Context, location string) (err error) {
 	}
 	r.index = l
 	r.located = chosen
+	r.location = location
 	r.paths = nil
 	r.Manifests = map[string]*archive.Manifest{}
 	for _, e := range chosen.Lineage() {

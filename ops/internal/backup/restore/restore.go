@@ -1,7 +1,6 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -80,19 +79,18 @@ type job struct {
 	// index is nil unless the backups are in a store. The options have then chosen the backup in located.
 	index    *archive.Index
 	located  *archive.Entry
+	location string
 	conn     *remote.Conn
 	reporter progress.Reporter
 	files    []*source.File // files is sorted oldest first.
 	findings map[*source.File]findings
 	catchUp  *catchUp // catchUp is nil without Options.Since.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
-	versions int64
-	limiting errgroup.Group // limiting changes settings concurrently, because each waits for all coordinators.
-	created  string         // created is the id of the last tenant that this restore has created.
+	versions    int64
+	sameCluster bool // sameCluster is set if the backup is of the cluster that it is restored to.
 
 	mu     sync.Mutex
-	result Result // While versions are imported, mu guards the counts in result.
-
+	result Result // While versions are imported, mu guards result.
 }
 
 func (r *job) String() string {
@@ -134,10 +132,14 @@ type Result struct {
 	// leaves to the user. The reporter has received a line for each.
 	CreatedIndexes []coord.Index `json:"created_indexes,omitempty"`
 	MissingIndexes []coord.Index `json:"missing_indexes,omitempty"`
-	// UniqueIndexes has those that a whole restore has declared unique, with their duplicates. TenantsToCheck lists the
-	// tenants that may have duplicates in a unique index. The reporter has received a line for each.
-	UniqueIndexes  []*remote.UniqueCheck `json:"unique_indexes,omitempty"`
-	TenantsToCheck []string              `json:"tenants_to_check,omitempty"`
+	// UniqueIndexes has those that a whole restore has declared unique. Duplicates has the first of each restored
+	// tenant, which is then among the Missing. The reporter has received a line for each.
+	UniqueIndexes []*remote.UniqueCheck `json:"unique_indexes,omitempty"`
+	Duplicates    []remote.Duplicate    `json:"duplicates,omitempty"`
+	// Closed lists the tenants that stay closed. The reporter has received the reasons.
+	Closed []string `json:"closed_tenants,omitempty"`
+	// Revocations counts the backup's revocations that the cluster lacked.
+	Revocations int64 `json:"revocations,omitempty"`
 
 	DataLoss bool `json:"data_loss,omitempty"` // DataLoss is set if the backup was read without a quorum.
 
@@ -206,6 +208,9 @@ func Run(
 	if targets, err = r.admit(ctx, targets); err != nil {
 		return nil, err
 	}
+	if err := r.revoke(ctx, targets); err != nil {
+		return nil, fmt.Errorf("no key was restored: apply the backup's revocations: %w", err)
+	}
 	if r.isWhole() {
 		if err := r.declareIndexes(ctx); err != nil {
 			return nil, err
@@ -213,25 +218,16 @@ func Run(
 	}
 
 	r.Start = time.Now()
-	hide := r.reporter.Show(r)
-	err = r.send(ctx, targets)
-	hide()
+	err = r.restoreAll(ctx, targets)
+	r.leave(ctx, targets)
 	if err != nil {
-		return nil, r.interrupted(err)
+		return nil, err
 	}
-	if r.isWhole() {
-		if err := r.declareUnique(ctx); err != nil {
-			return nil, fmt.Errorf("the keys are restored, but the unique indexes are not: %w", err)
-		}
-	} else {
+	if !r.isWhole() {
 		// The keys are restored, so a lack of advice is no failure.
 		if err := r.nameMissingIndexes(ctx, targets); err != nil {
 			reporter.Printf("warning: indexes of the backup may be missing here: %s", conn.Describe(err))
 		}
-	}
-	if err := r.adviseChecks(ctx, targets); err != nil {
-		reporter.Printf("warning: unique indexes may have duplicates; see coordinator index check: %s",
-			conn.Describe(err))
 	}
 	if r.Store != nil && len(r.result.Missing) == 0 {
 		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.Path))
@@ -260,7 +256,7 @@ func (r *job) readAll(ctx context.Context) error {
 		return r.readSince(ctx)
 	}
 	for _, path := range r.paths {
-		b, err := r.read(ctx, path, func(string, []*format.Version) {})
+		b, err := r.read(ctx, path)
 		if err != nil && r.Store != nil && len(r.files) > 0 {
 			return archive.WithEarlier(err, r.Manifests[r.last().Path])
 		}
@@ -337,8 +333,6 @@ func (r *job) selected(versions []*format.Version) []*format.Version {
 	})
 }
 
-const limitsAtOnce = 64
-
 // versionSource yields a tenant's versions as Chain.Next does.
 type versionSource interface {
 	Next() ([]*format.Version, error)
@@ -398,19 +392,77 @@ func (r *job) admit(ctx context.Context, targets []*target) (admitted []*target,
 	return admitted, nil
 }
 
-// send restores one tenant after another.
-func (r *job) send(ctx context.Context, targets []*target) (err error) {
+// restoreAll restores the targets, and opens each as soon as it is complete.
+func (r *job) restoreAll(ctx context.Context, targets []*target) error {
+	unique, err := r.uniqueToDeclare(ctx)
+	if err != nil {
+		return err
+	}
+	var finishing errgroup.Group
+	finishing.SetLimit(settingsAtOnce)
+	finish := func(t *target) {
+		finishing.Go(func() error {
+			if t.err = r.finish(ctx, t); t.err != nil {
+				return r.fail(ctx, t, t.err)
+			}
+			return nil
+		})
+	}
+
+	// A tenant waits for its new unique indexes, or a client could make a duplicate.
+	var waiting []*target
+	hide := r.reporter.Show(r)
+	err = r.send(ctx, targets, func(t *target) {
+		if slices.ContainsFunc(unique, func(x coord.Index) bool { return x.Tenants.Match(t.id) }) {
+			waiting = append(waiting, t)
+		} else {
+			finish(t)
+		}
+	})
+	hide()
+	finished := finishing.Wait()
+	if err != nil {
+		return r.interrupted(err)
+	}
+	if finished != nil {
+		return finished
+	}
+
+	if err := r.declareUnique(ctx, unique); err != nil {
+		return fmt.Errorf("the keys are restored, but the unique indexes are not: %w", err)
+	}
+	for _, t := range waiting {
+		finish(t)
+	}
+	return finishing.Wait()
+}
+
+// send restores the keys of one tenant after another, and passes each tenant that has all keys to sent.
+func (r *job) send(ctx context.Context, targets []*target, sent func(*target)) error {
 	open, err := r.reopen()
 	if err != nil {
 		return err
 	}
-	r.limiting.SetLimit(limitsAtOnce)
-	defer func() { err = cmp.Or(err, r.limiting.Wait()) }()
-	for _, t := range targets {
-		if err := r.restoreTenant(ctx, t, open); err == nil {
-			r.result.Tenants++
-		} else if err := r.fail(ctx, t, err); err != nil {
-			return err
+	for len(targets) > 0 {
+		group := r.nextGroup(targets)
+		targets = targets[len(group):]
+		r.closeAll(ctx, group)
+		for _, t := range group {
+			if t.err == nil {
+				t.err = r.restoreTenant(ctx, t, open)
+			}
+			switch {
+			case t.err != nil:
+				if err := r.fail(ctx, t, t.err); err != nil {
+					return err
+				}
+			case t.standing == idle:
+				r.mu.Lock()
+				r.result.Tenants++
+				r.mu.Unlock()
+			default:
+				sent(t)
+			}
 		}
 	}
 	return nil
@@ -421,6 +473,8 @@ func (r *job) fail(ctx context.Context, t *target, err error) error {
 	if r.opts.Tenant != "" || len(r.last().Totals) == 1 || ctx.Err() != nil || errors.As(err, new(fatalError)) {
 		return err
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	r.reporter.Printf("error: %s", r.conn.Describe(err))
 	r.result.Missing = append(r.result.Missing, t.from)
 	return nil

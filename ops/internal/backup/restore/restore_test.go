@@ -163,7 +163,7 @@ func TestRestoreMergesFilesThatLackTheirRule(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "backup")
 		must(os.WriteFile(path, file, 0o600))
 		r.paths = append(r.paths, path)
-		checked, err := r.read(t.Context(), path, func(string, []*format.Version) {})
+		checked, err := r.read(t.Context(), path)
 		must(err)
 		r.files = append(r.files, checked)
 	}

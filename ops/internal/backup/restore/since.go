@@ -21,9 +21,6 @@ import (
 type catchUp struct {
 	restored []*source.File // restored is the end of the restored chain, as job.files is of the chosen one.
 	cursors  merge.Cursors
-	samples  samples
-	// witnesses are like samples, but include the keys that have changed since.
-	witnesses samples
 
 	before    map[string]*format.Tenant // before has the tenants of the restored backup, as far as they are known.
 	unchanged map[string]bool           // unchanged has the tenants of the chosen backup that job.files omit.
@@ -33,7 +30,7 @@ func (c *catchUp) last() *source.File { return c.restored[len(c.restored)-1] }
 
 // readSince opens and verifies the ends of both chains.
 func (r *job) readSince(ctx context.Context) (err error) {
-	r.catchUp = &catchUp{samples: samples{}, unchanged: map[string]bool{}}
+	r.catchUp = &catchUp{unchanged: map[string]bool{}}
 	restored := []string{r.opts.Since}
 	var chosen []string
 	if r.Store != nil {
@@ -46,22 +43,18 @@ func (r *job) readSince(ctx context.Context) (err error) {
 	}
 
 	for _, path := range restored {
-		b, err := r.read(ctx, path, r.catchUp.samples.add)
+		b, err := r.read(ctx, path)
 		if err != nil {
 			return err
 		}
 		r.catchUp.restored = append(r.catchUp.restored, b)
-	}
-	r.catchUp.witnesses = samples{}
-	for id, sample := range r.catchUp.samples {
-		r.catchUp.witnesses[id] = slices.Clone(sample)
 	}
 	r.versions = 0
 	since := r.catchUp.last()
 	for _, path := range chosen {
 		b := since
 		if path != since.Path {
-			if b, err = r.read(ctx, path, r.catchUp.samples.removeChanged); err != nil {
+			if b, err = r.read(ctx, path); err != nil {
 				return err
 			}
 		}
@@ -191,25 +184,44 @@ func (r *job) openChanges(ctx context.Context, id string) (*format.Tenant, versi
 	settings := to.Settings()
 	c.complete = r.files[0].Contents.Previous == nil || to.Whole()
 
-	since := r.catchUp.last()
-	before := r.catchUp.before[id]
 	var from *merge.Chain
-	switch {
-	case before != nil && !settings.Same(before):
-		return nil, nil, fmt.Errorf("tenant %q was deleted and created again after %s; "+
-			"restore it without -since, into a new tenant", id, human.Time(since.Contents.CreatedAt))
-	case since.Has(id):
+	if r.catchUp.last().Has(id) {
 		if from, err = r.catchUp.cursors.Open(r.catchUp.restored, id); err != nil {
 			return nil, nil, fatalError{err}
 		}
-	case since.Totals[id] != nil && !c.complete:
-		return nil, nil, fmt.Errorf("%s lacks tenant %q; give -since the backup from which you restored it",
-			since.Path, id)
 	}
 	c.pair = merge.NewPair(from, to)
+	return settings, c, nil
+}
 
-	if c.complete && before == nil { // The tenant is new, and needs no keys from the earlier restore.
-		return settings, c, nil
+// checkSince reports whether a target gets only the changes since Options.Since. It fails if the tenant's record names
+// another backup, because keys would then be missing.
+func (r *job) checkSince(t *target) (continues bool, _ error) {
+	if r.catchUp == nil {
+		return false, nil
 	}
-	return settings, c, r.checkRestored(ctx, id)
+	since := r.catchUp.last()
+	before := r.catchUp.before[t.from]
+	complete := r.files[0].Contents.Previous == nil || slices.ContainsFunc(r.files, func(b *source.File) bool {
+		return b.Has(t.from) && b.Settings[t.from] != nil && b.Settings[t.from].Whole
+	})
+	restored := t.live.GetRestore().GetRestored()
+
+	switch {
+	case before != nil && t.saved != nil && !t.saved.Same(before):
+		return false, fmt.Errorf("tenant %q was deleted and created again after %s; "+
+			"restore it without -since, into a new tenant", t.from, human.Time(since.Contents.CreatedAt))
+	case before == nil && t.saved != nil && complete:
+		return false, nil // The tenant is new, and needs no keys from the earlier restore.
+	case since.Totals[t.from] != nil && !since.Has(t.from):
+		return false, fmt.Errorf("%s lacks tenant %q; give -since the backup from which you restored it",
+			since.Path, t.from)
+	case restored == r.markOf(since.Contents.ID), restored == r.mark():
+		return true, nil
+	case restored != "":
+		return false, fmt.Errorf("-since must name the backup that tenant %q has got last, which has the id %s; "+
+			"%s has the id %s", t.id, restored, r.opts.Since, r.markOf(since.Contents.ID))
+	}
+	return false, fmt.Errorf("%s was not restored here, or not completely, for tenant %q; "+
+		"restore the whole chain, without -since", r.opts.Since, t.id)
 }

@@ -3,6 +3,8 @@ package restore
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -11,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -27,11 +30,11 @@ type standing int
 const (
 	foreign standing = iota // The tenant has keys, and nothing shows that they are the backup's. It gets no writes.
 	deleted                 // The cluster has deleted a tenant with the id, so the backup's is skipped.
-	idle                    // The restore has nothing to write, and so need not know more.
+	idle                    // The tenant may be another customer's, but the restore has nothing to write.
 	missing                 // No tenant has the id.
 	empty                   // The tenant has no versions.
 	own                     // The backup was made of this very tenant.
-	filled                  // An earlier restore has put the backup's tenant here; see provenance.go.
+	filled                  // An earlier restore has put the backup's tenant here, as the tenant's record says.
 	merged                  // The user has asked to write into the tenant, whoever it belongs to.
 )
 
@@ -41,8 +44,12 @@ type target struct {
 	saved    *format.Tenant        // saved has the backup's settings. It is nil if the files omit the tenant.
 	live     *pb.GetTenantResponse // live is nil if the cluster had no tenant with the id.
 	standing standing
-	sample   *sample // sample is set while it is open whether the tenant is filled or foreign.
-	err      error   // err says why the tenant is not restored.
+	err      error // err says why the tenant is not restored.
+
+	state  *pb.RestoreState // state is what the tenant's record says while it gets keys.
+	closed bool             // closed is set while the tenant may be closed for this restore, and is not finished.
+	begun  bool             // begun is set once the tenant may have got a key.
+	newer  int64            // newer counts the keys that have kept a newer version. job.mu guards it.
 }
 
 // findTargets decides for each chosen tenant whether it may be restored. It writes nothing.
@@ -51,12 +58,16 @@ func (r *job) findTargets(ctx context.Context) (targets []*target, _ error) {
 	if err != nil {
 		return nil, err
 	}
+	if v := coord.ClusterVersion(cluster.GetClusterVersion()); v != 0 && v < coord.ClusterVersion8 {
+		return nil, errors.New("a restore closes its tenants, which needs release 0.8.0 everywhere, and then: " +
+			"coordinator upgrade finish")
+	}
 	deletions, err := r.deletions(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	sameCluster := cluster.GetClusterId() == r.last().Contents.Cluster
+	r.sameCluster = cluster.GetClusterId() == r.last().Contents.Cluster
 	inspections, inspecting := errgroup.WithContext(ctx)
 	inspections.SetLimit(inspectionsAtOnce)
 	for _, id := range r.last().IDs() {
@@ -69,14 +80,14 @@ func (r *job) findTargets(ctx context.Context) (targets []*target, _ error) {
 			if t.live, err = r.lookUp(inspecting, t.id); err != nil {
 				return err
 			}
-			t.err = r.inspect(inspecting, t, sameCluster, deletions[revocationID(id)])
+			t.err = r.inspect(inspecting, t, deletions[revocationID(id)])
 			return nil
 		})
 	}
 	if err := inspections.Wait(); err != nil {
 		return nil, err
 	}
-	return targets, r.traceSamples(ctx, targets)
+	return targets, nil
 }
 
 // deletions returns, by revocationID, the ids that have belonged to a deleted tenant if no tenant has them now. Each
@@ -114,45 +125,120 @@ func (r *job) lookUp(ctx context.Context, id string) (*pb.GetTenantResponse, err
 	return live, nil
 }
 
-// inspect sets the standing of a target, or else its sample.
-func (r *job) inspect(ctx context.Context, t *target, sameCluster, wasDeleted bool) (err error) {
+// inspect sets the standing of a target, or returns why it is not restored.
+func (r *job) inspect(ctx context.Context, t *target, wasDeleted bool) error {
 	named := r.opts.Tenant != ""
 	keyspace := t.live.GetKeyspace()
-	switch {
-	case t.live == nil && wasDeleted:
+	replaced := t.saved != nil && r.sameCluster && !named && generation(keyspace) > generation(t.saved.Keyspace)
+	if (t.live == nil && wasDeleted) || replaced {
 		t.standing = deleted
-	case t.live == nil:
-		t.standing = missing
-	case r.opts.Into != "" && !r.opts.Create:
-		t.standing = merged
-	case t.saved == nil:
-		t.standing = idle
-	case sameCluster && keyspace == cmp.Or(t.saved.Keyspace, t.from):
-		t.standing = own
-	case sameCluster && !named && generation(keyspace) > generation(t.saved.Keyspace):
-		t.standing = deleted
-	case r.changesNothing(t):
-		t.standing = idle
-	case r.holdsWitness(ctx, t):
-		t.standing = filled
-	}
-	if t.standing != foreign {
 		return nil
 	}
+	if err := r.checkReadable(ctx, t.from); err != nil {
+		return err
+	}
+	continues, err := r.checkSince(t)
+	if err != nil {
+		return err
+	}
 
-	found, err := r.takeSample(ctx, t)
+	switch {
+	case t.live == nil:
+		t.standing = missing
+		return nil
+	case r.opts.Into != "" && !r.opts.Create:
+		t.standing = merged
+	case t.saved != nil && r.sameCluster && keyspace == cmp.Or(t.saved.Keyspace, t.from):
+		t.standing = own
+	case continues:
+		t.standing = filled
+	case t.live.GetRestore().GetOrigin() == r.originOf(t):
+		t.standing = filled
+		if err := r.checkNoBlend(t); err != nil {
+			return err
+		}
+	default:
+		return r.inspectKeys(ctx, t)
+	}
+
+	if begun := t.live.GetRestore().GetRestoring(); begun != "" && begun != r.mark() {
+		return fmt.Errorf("tenant %q has a part of another backup, with the id %s; finish that restore, or delete the "+
+			"tenant, or accept its keys as they are with: %s", t.id, begun, opening(t))
+	}
+	return nil
+}
+
+// checkReadable fails if the files lack a tenant's keys, or have one that a coordinator would refuse.
+func (r *job) checkReadable(ctx context.Context, id string) error {
+	for _, b := range r.files {
+		if err := r.findings[b].refused[id]; err != nil {
+			return err
+		}
+	}
+	return r.unread(ctx, id)
+}
+
+// originOf identifies the backup's tenant among those of all clusters. The files must not omit it.
+func (r *job) originOf(t *target) string {
+	s := t.saved
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d", r.last().Contents.Cluster, s.ID, s.Keyspace, s.CreatedAt))
+	return fmt.Sprintf("%x", sum[:16])
+}
+
+// checkNoBlend fails if a target must be exactly one backup, and has another. Without Options.Since, it would keep
+// the keys that this backup lacks, and the writes that have failed since the other.
+func (r *job) checkNoBlend(t *target) error {
+	restored := t.live.GetRestore().GetRestored()
+	switch {
+	case restored == "" || restored == r.mark():
+		return nil
+	case r.opts.Into != "":
+		return r.errForeign(t)
+	case t.live.GetClosed():
+		return fmt.Errorf("tenant %q is closed, and has another backup, with the id %s; to continue a move, "+
+			"name that backup with -since; to begin again, delete the tenant", t.id, restored)
+	}
+	return nil
+}
+
+// inspectKeys is inspect for an existing tenant of which no record says that it is the backup's.
+func (r *job) inspectKeys(ctx context.Context, t *target) error {
+	written, err := r.hasKeys(ctx, t)
 	switch {
 	case err != nil:
-		return fmt.Errorf("look at the keys of tenant %q: %w", t.id, err)
-	case len(found.unmatched) > 0:
-		t.sample = found
-	case !named && generation(keyspace) > 0:
+		return err
+	case written && r.changesNothing(t):
+		t.standing = idle
+	case written:
+		return r.errForeign(t)
+	case r.opts.Tenant == "" && generation(t.live.GetKeyspace()) > 0:
 		// The deleted tenant may have been the backup's, and its successor a customer who has just signed up.
 		t.standing = deleted
 	default:
 		t.standing = empty
 	}
 	return nil
+}
+
+var errFound = errors.New("a version was found")
+
+// hasKeys reports whether a target's tenant has a write, which may be a deletion. Unlike a listing of keys, an export
+// is permitted for the admin role.
+func (r *job) hasKeys(ctx context.Context, t *target) (bool, error) {
+	req := &pb.ExportVersionsRequest{TenantId: t.id, Keyspace: t.live.GetKeyspace()}
+	err := r.conn.Export(ctx, req, func(page *pb.ExportVersionsResponse) error {
+		for _, v := range page.GetVersions() {
+			// The trace of a failed lock is no write.
+			if head, _, err := headcodec.DecodeHead(v.Head, nil); err != nil || head.Change() != (coord.ChangeID{}) {
+				return errFound
+			}
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errFound) {
+		return false, fmt.Errorf("look at the keys of tenant %q: %w", t.id, err)
+	}
+	return err != nil, nil
 }
 
 // generation returns how many tenants with the same id were deleted before that of a keyspace was created.
@@ -162,20 +248,17 @@ func generation(keyspace string) uint64 {
 
 // changesNothing reports whether the restore has neither a version nor a setting for a target.
 func (r *job) changesNothing(t *target) bool {
+	hasSettings := t.saved.Limits != (format.Limits{}) || (t.saved.Audit && !t.live.GetAudit())
+	return !hasSettings && !r.hasVersions(t)
+}
+
+// hasVersions reports whether the restore may have a version for a target.
+func (r *job) hasVersions(t *target) bool {
 	files := r.files
-	var limits format.Limits // limits are those that an earlier restore has seen to.
-	if c := r.catchUp; c != nil {
-		files = slices.Concat(c.restored, files)
-		if before := c.before[t.from]; before != nil && !t.saved.Same(before) {
-			return true // The tenant was created again, which openChanges refuses.
-		} else if before != nil {
-			limits = before.Limits
-		}
+	if r.catchUp != nil {
+		files = slices.Concat(r.catchUp.restored, files)
 	}
-	if t.saved.Limits != limits || (t.saved.Audit && !t.live.GetAudit()) {
-		return false
-	}
-	return !slices.ContainsFunc(files, func(b *source.File) bool {
+	return slices.ContainsFunc(files, func(b *source.File) bool {
 		return b.Totals[t.from] != nil && b.Totals[t.from].Versions > 0
 	})
 }
@@ -183,11 +266,11 @@ func (r *job) changesNothing(t *target) bool {
 // errForeign says why a target gets no writes, and what the user can do.
 func (r *job) errForeign(t *target) error {
 	if r.opts.Into != "" {
-		return fmt.Errorf("tenant %q is not empty, and not an untouched copy of tenant %q of this backup; "+
+		return fmt.Errorf("tenant %q is not empty, and not a copy of tenant %q of this backup; "+
 			"choose another name for -into, or add -create=false to merge into the tenant", t.id, t.from)
 	}
 	return fmt.Errorf("tenant %q is not empty, and may be another customer's: it is not the tenant that was backed "+
-		"up, and its keys do not show that it was restored from that one; restore under another name with %s, "+
+		"up, and no restore has filled it from that one; restore under another name with %s, "+
 		"or merge the two with %s", t.id, human.ShellLine("-tenant", t.from, "-into", "NAME"),
 		human.ShellLine("-tenant", t.from, "-into", t.id, "-create=false"))
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
@@ -16,54 +17,49 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// restoreTenant restores the settings and the versions of one of the backup's tenants.
+// restoreTenant sends the versions of one of the backup's tenants. An existing tenant must have passed job.close.
 func (r *job) restoreTenant(ctx context.Context, t *target, open tenantOpener) error {
-	if err := r.unread(ctx, t.from); err != nil {
-		return err
-	}
-	for _, b := range r.files {
-		if err := r.findings[b].refused[t.from]; err != nil {
-			return err
-		}
-	}
-	if r.catchUp != nil && r.catchUp.unchanged[t.from] {
-		return r.checkRestored(ctx, t.from)
+	if t.standing == idle || (r.catchUp != nil && r.catchUp.unchanged[t.from]) {
+		return nil
 	}
 	settings, versions, err := open(ctx, t.from)
-	if err != nil || t.standing == idle {
-		return err
-	}
-
-	tenant, err := r.claim(ctx, t, settings)
 	if err != nil {
 		return err
 	}
-	if format.PartitionByOf(tenant) != settings.PartitionBy {
-		r.reporter.Printf("tenant %q keeps its partition rule %s; the backup has the rule %s",
-			t.id, cmp.Or(tenant.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
-	}
-	// In the backup's own tenant, somebody has switched the log off on purpose.
-	if settings.Audit && !tenant.GetAudit() && t.standing != own {
-		r.limiting.Go(func() error { return r.switchOnAudit(ctx, t.id) })
-	}
-
-	if err := r.sendTenant(ctx, tenant, versions); err != nil {
-		return fmt.Errorf("restore tenant %q: %w", t.id, err)
-	}
-	if err := r.stillThere(ctx, tenant); err != nil {
+	if err := r.claim(ctx, t, settings); err != nil {
 		return err
 	}
-	r.limiting.Go(func() error {
-		if err := r.limits(ctx, t.id, settings.Limits); err != nil {
-			return fmt.Errorf("restore the limits of tenant %q: %w", t.id, err)
-		}
+	if format.PartitionByOf(t.live) != settings.PartitionBy {
+		r.reporter.Printf("tenant %q keeps its partition rule %s; the backup has the rule %s",
+			t.id, cmp.Or(t.live.GetPartitionBy(), "key"), cmp.Or(settings.PartitionBy, "key"))
+	}
+
+	t.begun = true
+	if err := r.sendTenant(ctx, t, versions); err != nil {
+		return fmt.Errorf("restore tenant %q: %w", t.id, err)
+	}
+	return nil
+}
+
+// restoreSettings gives a target the backup's limits and log of writes.
+func (r *job) restoreSettings(ctx context.Context, t *target) error {
+	if t.saved == nil {
 		return nil
-	})
+	}
+	// In the backup's own tenant, somebody has switched the log off on purpose.
+	if t.saved.Audit && !t.live.GetAudit() && t.standing != own {
+		if err := r.setTenant(ctx, t, &pb.SetTenantRequest{Audit: new(true)}); err != nil {
+			return fmt.Errorf("switch on the log of writes of tenant %q: %w", t.id, err)
+		}
+	}
+	if err := r.limits(ctx, t.id, t.saved.Limits); err != nil {
+		return fmt.Errorf("restore the limits of tenant %q: %w", t.id, err)
+	}
 	return nil
 }
 
 // sendTenant restores the versions of a tenant.
-func (r *job) sendTenant(ctx context.Context, tenant *pb.GetTenantResponse, versions versionSource) error {
+func (r *job) sendTenant(ctx context.Context, t *target, versions versionSource) error {
 	imports, of := errgroup.WithContext(ctx)
 	imports.SetLimit(importsAtOnce)
 	for of.Err() == nil {
@@ -76,94 +72,84 @@ func (r *job) sendTenant(ctx context.Context, tenant *pb.GetTenantResponse, vers
 		}
 		part = r.selected(part)
 		if len(part) > 0 {
-			imports.Go(func() error { return r.restore(of, tenant, part) })
+			imports.Go(func() error { return r.restore(of, t, part) })
 		}
 	}
 	return cmp.Or(imports.Wait(), ctx.Err())
 }
 
-// claim returns the tenant into which a target's versions go, and creates it if need be. Hours may have passed since
-// findTargets, so claim fails if a customer has taken the id or written keys meanwhile.
-func (r *job) claim(ctx context.Context, t *target, settings *format.Tenant) (*pb.GetTenantResponse, error) {
-	mayHaveKeys := t.standing == empty
-	if t.standing == missing {
-		certain, err := r.create(ctx, t.id, settings)
-		if err != nil {
-			return nil, err
+// claim creates a target's tenant if need be. Hours may have passed since findTargets, so claim fails if a customer has
+// taken the id or written keys meanwhile.
+func (r *job) claim(ctx context.Context, t *target, settings *format.Tenant) error {
+	if t.standing == empty {
+		written, err := r.hasKeys(ctx, t)
+		if err == nil && written {
+			return r.errForeign(t)
 		}
-		mayHaveKeys = !certain
+		return err
+	}
+	if t.standing != missing {
+		return nil
 	}
 
-	now, err := r.lookUp(ctx, t.id)
+	t.saved = settings
+	t.state = &pb.RestoreState{Restoring: r.mark(), Reopens: true}
+	r.adopt(t)
+	err := r.create(ctx, t.id, settings, t.state)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if now == nil || (t.live != nil && now.GetKeyspace() != t.live.GetKeyspace()) {
-		return nil, fmt.Errorf("tenant %q was deleted during the restore", t.id)
+	if t.live, err = r.lookUp(ctx, t.id); err != nil {
+		return err
 	}
-	if mayHaveKeys {
-		switch written, err := r.holds(ctx, now, anyChange); {
-		case err != nil:
-			return nil, fmt.Errorf("look at the keys of tenant %q: %w", t.id, err)
-		case written:
-			return nil, r.errForeign(t)
-		}
+	if t.live == nil {
+		return fmt.Errorf("tenant %q %w", t.id, errDeleted)
+	}
+	if !proto.Equal(t.live.GetRestore(), t.state) {
+		return fmt.Errorf("restore tenant %q: %w", t.id, errSignedUp)
 	}
 
-	if t.standing == missing {
-		r.created = t.id
-		r.result.Created = append(r.result.Created, t.id)
-		r.reporter.Printf("created tenant %q", t.id)
-	}
-	return now, nil
+	t.closed = true
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.result.Created = append(r.result.Created, t.id)
+	r.reporter.Printf("created tenant %q", t.id)
+	return nil
 }
 
-// create creates a tenant like t, if the options allow. The result certain is false if a retry has found the tenant,
-// which an earlier attempt may have created before it lost the response.
-func (r *job) create(ctx context.Context, id string, t *format.Tenant) (certain bool, err error) {
+// create creates a closed tenant like t, if the options allow. An existing tenant is no error, because an earlier
+// attempt may have created it before it lost the response.
+func (r *job) create(ctx context.Context, id string, t *format.Tenant, state *pb.RestoreState) error {
 	if !r.opts.Create {
 		_, err := remote.Call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
-		return false, fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
+		return fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
 			id, cmp.Or(err, errSignedUp))
 	}
 	// A coordinator of an earlier release would accept a reserved id.
 	if err := coord.CheckNewTenantID(id); err != nil {
-		return false, fmt.Errorf("restore tenant %q: %w; choose another id with -tenant and -into", id, err)
+		return fmt.Errorf("restore tenant %q: %w; choose another id with -tenant and -into", id, err)
 	}
 
 	req := &pb.CreateTenantRequest{
 		TenantId: id, ReplicationFactor: t.ReplicationFactor, PartitionBy: t.PartitionBy, Audit: t.Audit,
+		Closed: true, Restore: state,
 	}
-	attempts := 0
-	err = r.conn.Retry(ctx, func(ctx context.Context) error {
-		attempts++
-		_, err := r.conn.CreateTenant(ctx, req)
-		return err
-	})
-	switch exists := status.Code(err) == codes.AlreadyExists; {
-	case err == nil:
-		return true, nil
-	case exists && attempts > 1:
-		return false, nil
-	case exists:
-		err = errSignedUp
+	_, err := remote.Call(ctx, r.conn, r.conn.CreateTenant, req)
+	switch {
+	case err == nil, status.Code(err) == codes.AlreadyExists:
+		return nil
 	case remote.Reason(err) == "INVALID_REPLICATION_FACTOR":
-		return false, fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
+		return fmt.Errorf("tenant %q has replication factor %d in the backup, which this cluster "+
 			"does not support; create it with another one (tenant create %s -rf N) and restore again: %w",
 			id, t.ReplicationFactor, id, err)
 	}
-	return false, fmt.Errorf("restore tenant %q: %w", id, err)
+	return fmt.Errorf("restore tenant %q: %w", id, err)
 }
 
-var errSignedUp = errors.New("somebody else has created it during the restore")
-
-func (r *job) switchOnAudit(ctx context.Context, id string) error {
-	_, err := remote.Call(ctx, r.conn, r.conn.SetTenant, &pb.SetTenantRequest{TenantId: id, Audit: new(true)})
-	if err != nil {
-		return fmt.Errorf("switch on the log of writes of tenant %q: %w", id, err)
-	}
-	return nil
-}
+var (
+	errSignedUp = errors.New("somebody else has created it during the restore")
+	errDeleted  = errors.New("was deleted during the restore")
+)
 
 // limits restores the tenant's limits from the backup, unless the tenant already has limits.
 func (r *job) limits(ctx context.Context, id string, l format.Limits) error {
@@ -184,22 +170,22 @@ func (r *job) limits(ctx context.Context, id string, l format.Limits) error {
 	})
 }
 
-// stillThere fails if the tenant was deleted during the restore, even if the id was then reused.
-func (r *job) stillThere(ctx context.Context, t *pb.GetTenantResponse) error {
-	now, err := remote.Call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: t.GetTenantId()})
-	if (err == nil && now.GetKeyspace() != t.GetKeyspace()) || status.Code(err) == codes.NotFound {
-		return fmt.Errorf("tenant %q was deleted during the restore", t.GetTenantId())
+// stillThere returns a target's tenant as it is now. It fails if the tenant was deleted, even if the id was reused.
+func (r *job) stillThere(ctx context.Context, t *target) (*pb.GetTenantResponse, error) {
+	now, err := r.lookUp(ctx, t.id)
+	if err == nil && now.GetKeyspace() != t.live.GetKeyspace() {
+		return nil, fmt.Errorf("tenant %q %w", t.id, errDeleted)
 	}
-	return err
+	return now, err
 }
 
 // restore imports one batch of a tenant's versions.
-func (r *job) restore(ctx context.Context, tenant *pb.GetTenantResponse, versions []*format.Version) error {
-	done, err := r.importVersions(ctx, tenant, versions)
+func (r *job) restore(ctx context.Context, t *target, versions []*format.Version) error {
+	done, err := r.importVersions(ctx, t.live, versions)
 	if err != nil {
 		return err
 	}
-	if tenant.GetTenantId() == r.created {
+	if t.standing == missing {
 		// A new tenant has a version already only if a slow attempt of this restore has written it.
 		done.Written += done.Kept - done.Newer
 		done.Kept = done.Newer
@@ -212,6 +198,7 @@ func (r *job) restore(ctx context.Context, tenant *pb.GetTenantResponse, version
 	r.result.Written += done.GetWritten()
 	r.result.Kept += done.GetKept()
 	r.result.Newer += done.GetNewer()
+	t.newer += done.GetNewer()
 	r.mu.Unlock()
 	return nil
 }

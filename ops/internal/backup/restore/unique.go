@@ -7,63 +7,76 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
-	"github.com/pairdb/coordinator/ops/internal/human"
+	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// declareUnique makes the backup's unique indexes unique in the cluster. It must follow the keys: a restore writes past
-// unique indexes, so an earlier check would vouch for keys that it has not seen. Duplicates are no error.
-func (r *job) declareUnique(ctx context.Context) error {
-	saved, err := r.Definitions(ctx, r.last())
-	if err != nil {
-		return err
+// A restore writes past unique indexes, so it looks for duplicates before it opens a tenant.
+
+// uniqueToDeclare returns the backup's unique indexes that this restore makes unique in the cluster.
+func (r *job) uniqueToDeclare(ctx context.Context) ([]coord.Index, error) {
+	if !r.isWhole() {
+		return nil, nil
 	}
-	for _, x := range saved {
-		if !x.Unique {
-			continue
-		}
+	saved, live, err := r.indexes(ctx)
+	return slices.DeleteFunc(slices.Clone(saved), func(x coord.Index) bool {
+		return !x.Unique || slices.ContainsFunc(live, func(y coord.Index) bool { return y.Unique && y.Equal(x) })
+	}), err
+}
+
+// declareUnique makes indexes unique. It follows the keys, so that its check covers them. Duplicates are no error.
+func (r *job) declareUnique(ctx context.Context, indexes []coord.Index) error {
+	for _, x := range indexes {
 		check, err := r.conn.MakeUnique(ctx, x, r.reporter)
 		if err != nil {
 			return fmt.Errorf("%s: %w", x.Command("create"), err)
 		}
+		r.mu.Lock()
 		r.result.UniqueIndexes = append(r.result.UniqueIndexes, check)
+		r.mu.Unlock()
 		r.reporter.Printf("the index %s is unique for the tenants %q", &x, x.Tenants)
-		if check.Duplicates == 0 {
-			continue
+		if check.Duplicates > 0 { // They may be in tenants that are not restored, which no later check names.
+			r.reporter.Printf("warning: it has duplicates; to list them all, use: %s", x.Command("create"))
 		}
-
-		for _, line := range check.Lines() {
-			r.reporter.Printf("%s", line)
-		}
-		r.reporter.Printf("warning: found %s; change or delete one key of each pair, and then use: %s",
-			human.Count(check.Duplicates, "duplicate"), x.Command("create"))
 	}
 	return nil
 }
 
-// adviseChecks names the targets that have a unique index in the cluster, whatever the backup defines.
-func (r *job) adviseChecks(ctx context.Context, targets []*target) error {
+// checkUnique reports and counts a target's duplicates in the cluster's unique indexes, whatever the backup defines.
+func (r *job) checkUnique(ctx context.Context, t *target) (duplicates int64, _ error) {
+	if !t.closed && !t.live.GetRestore().GetReopens() {
+		return 0, nil // Neither this restore nor an unfinished one has written a key.
+	}
 	list, err := remote.Call(ctx, r.conn, r.conn.ListIndexes, new(pb.ListIndexesRequest))
 	if err != nil {
-		return err
+		return 0, err
 	}
-
-	var unchecked []coord.Index
 	for _, listed := range list.GetIndexes() {
 		x := format.DefinitionOf(listed)
-		// The declaration of an index that has once passed its check looks at no key.
-		passed := func(c *remote.UniqueCheck) bool { return x.Equal(c.Index) && c.Keys > 0 && c.Duplicates == 0 }
-		if x.Unique && !slices.ContainsFunc(r.result.UniqueIndexes, passed) {
-			unchecked = append(unchecked, x)
+		if !x.Unique || !x.Tenants.Match(t.id) || r.hasPassed(x) {
+			continue
 		}
-	}
-	for _, t := range targets {
-		if slices.ContainsFunc(unchecked, func(x coord.Index) bool { return x.Tenants.Match(t.id) }) {
-			r.result.TenantsToCheck = append(r.result.TenantsToCheck, t.id)
-			r.reporter.Printf("a restore can bring duplicates into a unique index; to find them, use: %s",
-				human.ShellLine("coordinator", "index", "check", "-tenant", t.id))
+		check, err := r.conn.CheckUnique(ctx, x, t.id, progress.Silent{})
+		if err != nil {
+			return 0, err
 		}
+		duplicates += check.Duplicates
+		r.mu.Lock()
+		for _, line := range check.Lines() {
+			r.reporter.Printf("%s", line)
+		}
+		r.result.Duplicates = append(r.result.Duplicates, check.First...)
+		r.mu.Unlock()
 	}
-	return nil
+	return duplicates, nil
+}
+
+// hasPassed reports whether this restore has declared an index after its last key, and has found no duplicate.
+func (r *job) hasPassed(x coord.Index) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.ContainsFunc(r.result.UniqueIndexes, func(c *remote.UniqueCheck) bool {
+		return x.Equal(c.Index) && c.Keys > 0 && c.Duplicates == 0
+	})
 }

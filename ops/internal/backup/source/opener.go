@@ -139,6 +139,18 @@ func (o *Opener) Definitions(ctx context.Context, b *File) ([]coord.Index, error
 	return contents.Definitions, nil
 }
 
+// Revocations returns the revocations of a backup. Like Definitions, it may have to read the first block.
+func (o *Opener) Revocations(ctx context.Context, b *File) ([]format.Revocation, error) {
+	if m := o.Manifests[b.Path]; m == nil || !m.HasRecords || b.Contents.Records {
+		return b.Contents.Revocations, nil
+	}
+	contents, err := o.Peek(ctx, b.Path)
+	if err != nil {
+		return nil, err
+	}
+	return contents.Revocations, nil
+}
+
 // open returns a reader for verifying a backup, and a function that reopens the backup.
 // An object is downloaded twice, so that a restore needs no disk space.
 func (o *Opener) open(

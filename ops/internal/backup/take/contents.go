@@ -8,40 +8,90 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/remote"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // pinKeyspaces adds the keyspace of each selected tenant to b.keyspaces, unless the tenant already has one there.
+// It returns the tenants by id.
 //
 // The backup calls pinKeyspaces on both sides of the cut. The first call keeps a tenant that is created again after the
 // cut from passing for the one in the snapshot. The second call adds the tenants that were created just before the cut.
-func (b *backupJob) pinKeyspaces(ctx context.Context) error {
-	pin := func(id, keyspace, partitionBy string) {
-		b.keyspaces[id] = cmp.Or(b.keyspaces[id], keyspace)
-		b.partitioned = b.partitioned || partitionBy != ""
-	}
-	if b.opts.Tenant != "" {
-		t, err := b.tenant(ctx, b.opts.Tenant)
-		if err == nil {
-			pin(t.ID, t.Keyspace, t.PartitionBy)
-			b.listed = map[string]*format.Tenant{t.ID: t}
-		}
-		return err
-	}
-	tenants, err := b.conn.TenantsWithLimits(ctx)
-	b.listed = make(map[string]*format.Tenant, len(tenants))
+func (b *backupJob) pinKeyspaces(ctx context.Context) (map[string]*pb.GetTenantResponse, error) {
+	tenants, err := b.selectedTenants(ctx)
+	byID := make(map[string]*pb.GetTenantResponse, len(tenants))
 	for _, t := range tenants {
-		pin(t.GetTenantId(), t.GetKeyspace(), format.PartitionByOf(t))
-		b.listed[t.GetTenantId()] = settingsOf(t.GetTenantId(), t, t.GetLimits())
+		id := t.GetTenantId()
+		byID[id] = t
+		b.keyspaces[id] = cmp.Or(b.keyspaces[id], t.GetKeyspace())
+		b.partitioned = b.partitioned || format.PartitionByOf(t) != ""
+	}
+	return byID, err
+}
+
+// selectedTenants returns the tenants to back up, with their own limits.
+func (b *backupJob) selectedTenants(ctx context.Context) ([]*pb.GetTenantResponse, error) {
+	if b.opts.Tenant == "" {
+		return b.conn.TenantsWithLimits(ctx)
+	}
+	t, err := b.tenant(ctx, b.opts.Tenant)
+	if err != nil {
+		return nil, err
+	}
+	return []*pb.GetTenantResponse{t}, nil
+}
+
+// listTenants finds the tenants' settings, and concludes from both sides of the cut what they were at the cut.
+func (b *backupJob) listTenants(ctx context.Context, c *format.Contents) error {
+	afterCut, err := b.pinKeyspaces(ctx)
+	b.listed = make(map[string]*format.Tenant, len(afterCut))
+	b.halfRestored = map[string]bool{}
+	for id, after := range afterCut {
+		t := settingsOf(after)
+		b.listed[id] = t
+		if !c.Records {
+			continue
+		}
+
+		before := b.beforeCut[id]
+		t.Frozen = before.GetFrozen() && after.GetFrozen()
+		t.Closed = before.GetClosed() || after.GetClosed()
+		t.RecordsKeyspace = after.GetRestore().GetRecordsKeyspace()
+		unfinished := cmp.Or(before.GetRestore().GetRestoring(), after.GetRestore().GetRestoring()) != ""
+		b.halfRestored[id] = unfinished || before.GetRestore().GetRestored() != after.GetRestore().GetRestored()
 	}
 	return err
 }
 
-// list adds the tenants and the storage nodes to the contents of a backup.
+// listRevocations adds the revocations to the contents. They are read after the cut, and so miss none before it.
+func (b *backupJob) listRevocations(ctx context.Context, c *format.Contents) error {
+	if !c.Records {
+		return nil
+	}
+	list, err := remote.Call(ctx, b.conn, b.conn.ListRevocations,
+		&pb.ListRevocationsRequest{AcceptDataLoss: c.DataLoss})
+	if err != nil {
+		return fmt.Errorf("read the revocations: %w", b.suggest(err))
+	}
+	own := coord.Revocation{Tenant: c.Only}.Record().ID // A revocation shortens a long id.
+	for _, m := range list.GetRevocations() {
+		r := coord.Revocation{Tenant: m.GetTenantId()}
+		if c.Only == "" || r.Tenant == "" || r.Record().ID == own {
+			c.Revocations = append(c.Revocations,
+				format.Revocation{Subject: m.GetSubject(), Tenant: r.Tenant, Before: m.GetIssuedBefore()})
+		}
+	}
+	return nil
+}
+
+// list adds the tenants, the revocations and the storage nodes to the contents of a backup.
 func (b *backupJob) list(ctx context.Context, c *format.Contents) error {
-	if err := b.pinKeyspaces(ctx); err != nil {
+	if err := b.listTenants(ctx, c); err != nil {
+		return err
+	}
+	if err := b.listRevocations(ctx, c); err != nil {
 		return err
 	}
 	c.Tenants = slices.Sorted(maps.Keys(b.keyspaces))

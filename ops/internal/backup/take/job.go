@@ -121,6 +121,10 @@ type attempt struct {
 	keyspaces   map[string]string
 	partitioned bool // partitioned is set if one of the keyspaces has partitions.
 
+	beforeCut map[string]*pb.GetTenantResponse // beforeCut has the first listing of the tenants, by id.
+	// halfRestored is set for the tenants that a restore may have been writing at the cut.
+	halfRestored map[string]bool
+
 	listed  map[string]*format.Tenant // listed has the settings from the last listing of the tenants, by id.
 	changes *pb.BackupChanges         // changes is nil unless the backup may skip tenants.
 	skipped map[string]bool           // skipped has the ids of the tenants that are as in the previous backup.
@@ -245,7 +249,7 @@ func (b *backupJob) stream(ctx context.Context, w io.Writer) (err error) {
 	b.attempt = attempt{keyspaces: map[string]string{}}
 	b.Records.Store(0)
 	b.Bytes.Store(0)
-	if err := b.pinKeyspaces(ctx); err != nil {
+	if b.beforeCut, err = b.pinKeyspaces(ctx); err != nil {
 		return err
 	}
 	defer b.abandon(ctx)

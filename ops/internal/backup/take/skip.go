@@ -36,7 +36,7 @@ func (b *backupJob) skipUnchanged() {
 // unchanged reports whether the previous backup is known to hold a tenant's present keys and settings.
 func (b *backupJob) unchanged(id string) bool {
 	t := b.listed[id]
-	if t == nil || !b.previous.Has(id) {
+	if t == nil || !b.previous.Has(id) || b.halfRestored[id] {
 		return false
 	}
 	before := *b.previous.Settings[id]

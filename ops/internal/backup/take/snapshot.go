@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -39,6 +40,7 @@ func (b *backupJob) begin(ctx context.Context) error {
 	c := &format.Contents{
 		ID: uuid.NewString(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant,
 		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss, Indexed: true,
+		Records: coord.ClusterVersion(begun.GetClusterVersion()) >= coord.ClusterVersion8,
 	}
 	for _, defined := range begun.GetIndexes() {
 		if x := format.DefinitionOf(defined); c.Only == "" || x.Tenants.Match(c.Only) {

@@ -127,6 +127,7 @@ func (s *storeJob) upload(ctx context.Context) (*archive.Manifest, error) {
 	m.Partitioned = c.Partitioned
 	m.HasDefinitions = len(c.Definitions) > 0
 	m.HasUnique = c.HasUnique()
+	m.HasRecords = c.Records
 	m.Missing = s.unread
 	m.OneMoment = c.Moment != 0
 	if m.OneMoment {

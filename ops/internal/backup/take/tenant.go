@@ -14,34 +14,39 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// tenant fetches a tenant's settings.
-func (b *backupJob) tenant(ctx context.Context, id string) (*format.Tenant, error) {
+// tenant fetches a tenant with its own limits.
+func (b *backupJob) tenant(ctx context.Context, id string) (*pb.GetTenantResponse, error) {
 	known, err := remote.Call(ctx, b.conn, b.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
 	if err != nil {
 		return nil, err
 	}
 	limits, err := remote.Call(ctx, b.conn, b.conn.GetTenantLimits, &pb.GetTenantLimitsRequest{TenantId: id})
-	return settingsOf(id, known, limits.GetSet()), err
+	known.TenantId = id
+	known.Limits = limits.GetSet()
+	return known, err
 }
 
-func settingsOf(id string, known *pb.GetTenantResponse, limits *pb.TenantLimits) *format.Tenant {
+func settingsOf(known *pb.GetTenantResponse) *format.Tenant {
 	return &format.Tenant{
-		ID: id, ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
-		Keyspace: known.GetKeyspace(), Limits: format.LimitsOf(limits), PartitionBy: format.PartitionByOf(known),
-		Audit: known.GetAudit(),
+		ID: known.GetTenantId(), ReplicationFactor: known.GetReplicationFactor(), CreatedAt: known.GetCreatedAt(),
+		Keyspace: known.GetKeyspace(), Limits: format.LimitsOf(known.GetLimits()),
+		PartitionBy: format.PartitionByOf(known), Audit: known.GetAudit(),
 	}
 }
 
 var errCreatedAgain = errors.New("it was deleted and created again during the backup; " +
 	"only earlier backups have its former keys")
 
-// pinnedTenant is like tenant, but fails with errCreatedAgain if the tenant no longer has its keyspace of the cut.
+// errHalfRestored keeps a part of a backup from passing for a tenant's state, in a later restore or in an undo.
+var errHalfRestored = errors.New("a restore was writing its keys, and may not have finished")
+
+// pinnedTenant returns a tenant's settings, or errCreatedAgain if the tenant no longer has its keyspace of the cut.
 func (b *backupJob) pinnedTenant(ctx context.Context, id string) (*format.Tenant, error) {
 	t, err := b.tenant(ctx, id)
-	if err == nil && t.Keyspace != b.keyspaces[id] {
+	if err == nil && t.GetKeyspace() != b.keyspaces[id] {
 		return nil, errCreatedAgain
 	}
-	return t, err
+	return settingsOf(t), err
 }
 
 // tenants backs up all tenants. A tenant that the cluster cannot read is recorded as missing, so that the tenant does
@@ -90,7 +95,7 @@ func (b *backupJob) tenants(ctx context.Context) error {
 // ofTenant reports whether an error may concern only one tenant. Errors of the output, the connection, the token and
 // the request would recur with every tenant.
 func ofTenant(err error) bool {
-	if errors.Is(err, errCreatedAgain) {
+	if errors.Is(err, errCreatedAgain) || errors.Is(err, errHalfRestored) {
 		return true
 	}
 	switch status.Code(err) {
@@ -110,6 +115,9 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 	if t == nil || t.Keyspace != b.keyspaces[id] {
 		// The tenant was deleted around the cut.
 		t, cause = b.pinnedTenant(ctx, id)
+	}
+	if cause == nil && b.halfRestored[id] {
+		cause = errHalfRestored
 	}
 	if cause != nil {
 		return cause, b.file.Tenant(&format.Tenant{ID: id})

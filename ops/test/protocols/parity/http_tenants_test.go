@@ -23,7 +23,8 @@ func TestTenantsOverHTTP(t *testing.T) {
 			{"POST", "?partition_by=tag", `{"tenant_id":"a"}`, `"partition_by":"tag"`},
 			{"POST", "", `{"tenant_id":"a"}`, "TENANT_EXISTS not_applied"},
 			{"GET", "?page_size=1", "",
-				`"partition_by":"tag","frozen":false,"audit":false,"generation":"0"}],"next_page_token"`},
+				`"partition_by":"tag","frozen":false,"closed":false,` +
+					`"audit":false,"generation":"0"}],"next_page_token"`},
 			{"GET", "?page_token=wrong", "", "INVALID_REQUEST"},
 
 			{"PUT", "/a/limits", `{"concurrency":7}`, `"set":{"concurrency":7}`},
