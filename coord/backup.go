@@ -84,7 +84,8 @@ type ExportRequest struct {
 	Verdicts Verdicts
 	// A non-nil Since makes the export of a Snapshot incremental, and must be the mark that Snapshot.Base comes from.
 	// An export without a Snapshot ignores Since.
-	Since *BackupMark
+	Since   *BackupMark
+	Records bool // Records is that of SnapshotRequest.
 	// Cluster is the expected cluster id, or empty. A cluster with another id fails with ErrInvalidRequest.
 	Cluster string
 	// AcceptLoss reads from whichever replicas respond, instead of from quorums.

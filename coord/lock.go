@@ -94,6 +94,21 @@ func IsInternalKey(key string) bool {
 // InternalPrefixes returns the prefixes of all internal keys.
 func InternalPrefixes() []string { return []string{leasePrefix, receiptPrefix, recordPrefix} }
 
+// NotBackedUp returns the prefixes of the keys that no backup has. Of the internal keys, a backup with records has the
+// receipts and records of explicit idempotency keys, so that a retry after a restore is recognized.
+func NotBackedUp(withRecords bool) []string {
+	if !withRecords {
+		return InternalPrefixes()
+	}
+	return []string{leasePrefix, recordPrefix, StampedPrefix, guardPrefix, scriptsPrefix()}
+}
+
+// IsBackedUpRecord reports whether a key holds the receipt or the record of an explicit idempotency key.
+func IsBackedUpRecord(key string) bool {
+	isShort := len(key) <= len(receiptPrefix)+MaxIDBytes // Only the keys of scripts are longer.
+	return IsReceiptKey(key) && isShort && !IsStampedKey(key) && !strings.HasPrefix(key, guardPrefix)
+}
+
 // RecordKey returns the key of the transaction record with a name.
 func RecordKey(name string) string { return recordPrefix + name }
 
@@ -112,7 +127,9 @@ const RequestPrefix = "\x01key\x02"
 
 // GuardKey returns the beginning of a key that transactions change when they take certain values of unique indexes.
 // No record of a request has such a name.
-func GuardKey(number uint16) string { return ReceiptKey(fmt.Sprintf("%s?%04x", RequestPrefix, number)) }
+func GuardKey(number uint16) string { return fmt.Sprintf("%s%04x", guardPrefix, number) }
+
+const guardPrefix = receiptPrefix + RequestPrefix + "?"
 
 // EndsByAge reports whether a version is a receipt or an idempotency record without an expiry time or a Stamp.
 // It ends when a storage node has held the version for the idempotency TTL, in the node's running time.
@@ -124,9 +141,9 @@ func EndsByAge(key string, h *Head) bool {
 // ScriptsKey returns the key that holds the Lua scripts whose SHA begins with a hexadecimal digit.
 // The key has the prefix of receipts, which is reserved, and is padded
 // so that no idempotency key is long enough to collide. Other kinds of keys can use another word before the padding.
-func ScriptsKey(digit byte) string {
-	return ReceiptKey("scripts" + strings.Repeat(".", MaxIDBytes) + string(rune(digit)))
-}
+func ScriptsKey(digit byte) string { return scriptsPrefix() + string(rune(digit)) }
+
+func scriptsPrefix() string { return ReceiptKey("scripts" + strings.Repeat(".", MaxIDBytes)) }
 
 // ReceiptType is the value type of the stored transaction responses (see ReceiptKey) that count towards a tenant's
 // storage quota. Release 0.1.0 ignores the type, and stores responses as strings without any limit. Those responses

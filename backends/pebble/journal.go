@@ -68,7 +68,7 @@ func (n *Node) exportSnapshot(ctx context.Context, h coord.Header, req coord.Sna
 
 func newExportPage(req *coord.SnapshotRequest) *pageBuilder {
 	return &pageBuilder{
-		filter: keyFilter{keyspace: req.Keyspace, skip: coord.InternalPrefixes()},
+		filter: keyFilter{keyspace: req.Keyspace, skip: coord.NotBackedUp(req.Records)},
 		limit:  req.Limit, maxValueBytes: req.ValueBytes,
 		refine: func(_ *coord.ScanItem, rec *record) (changed bool) {
 			// A locked key counts as changed, because its transaction may have committed without unlocking it yet.

@@ -128,7 +128,7 @@ type backups struct {
 }
 
 // apply records the drops of tombstones and expired versions, so that no backup builds on a mark from before such a
-// version. Backups contain neither internal keys nor the keys of deleted tenants.
+// version. Deleted tenants are in no backup, and an idempotency record that a chain keeps too long loses no data.
 func (b *backups) apply(w *writer, changes []change) {
 	for i := range changes {
 		ch := &changes[i]

@@ -164,7 +164,7 @@ func (o *Options) stores(onNodes *receipt.Store, stamps *horizon.Collector) stor
 	}
 	stores := storename.Options{
 		Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout,
-		Stamped: onNodes, AdmitStamp: stamps.Admit, Prepare: onNodes.Prepare,
+		Stamped: onNodes, AdmitStamp: stamps.Admit, Prepare: onNodes.Prepare, Copies: onNodes,
 	}
 	if o.PreviousPlace != "" {
 		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)

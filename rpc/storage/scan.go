@@ -58,7 +58,7 @@ func garbageMessage(h coord.Header, req coord.GarbageRequest) *storagepb.ScanReq
 func exportMessage(h coord.Header, req coord.SnapshotRequest) *storagepb.ScanRequest {
 	return &storagepb.ScanRequest{
 		Generation: h.Generation,
-		Snapshot:   uint64(req.Snapshot), Keyspace: req.Keyspace, Since: momentMessage(req.Since),
+		Snapshot:   uint64(req.Snapshot), Keyspace: req.Keyspace, Since: momentMessage(req.Since), Records: req.Records,
 		After: positionMessage(req.After), Limit: uint32(req.Limit), ValueBytes: uint32(req.ValueBytes),
 	}
 }
@@ -92,7 +92,7 @@ func readScanRequest(m *storagepb.ScanRequest) coord.NodeRequest {
 		return coord.JournalRequest{Span: readSpan(m.Span), Keyspace: m.Keyspace, Limit: int(m.Limit)}
 	case m.Snapshot != 0:
 		return coord.SnapshotRequest{
-			Snapshot: coord.SnapshotID(m.Snapshot), Keyspace: m.Keyspace, Since: readMoment(m.Since),
+			Snapshot: coord.SnapshotID(m.Snapshot), Keyspace: m.Keyspace, Since: readMoment(m.Since), Records: m.Records,
 			After: readPosition(m.After), Limit: int(m.Limit), ValueBytes: int(m.ValueBytes),
 		}
 	case m.DeadFor != 0:

@@ -151,7 +151,7 @@ func (x *export) page(ctx context.Context) (coord.ExportPage, error) {
 		var page coord.ExportPage
 		found, next, err := x.reader.list(ctx, v, tenant, coord.ListRequest{
 			Span: ring.Everything(), Keyspace: x.Keyspace, After: x.After, Limit: x.limit,
-			Skip: coord.InternalPrefixes(), // The record that decides a lock is read by its name.
+			Skip: coord.NotBackedUp(x.Records), // The record that decides a lock is read by its name.
 		})
 		if err == nil {
 			page, err = x.read(ctx, v, tenant, found, next)

@@ -19,8 +19,9 @@ import (
 type snapshotReader struct {
 	highest
 	judge
-	cut  *coord.Snapshot
-	base *coord.BackupMark // base is nil unless the export is incremental.
+	cut     *coord.Snapshot
+	records bool              // records is coord.ExportRequest.Records.
+	base    *coord.BackupMark // base is nil unless the export is incremental.
 	// reads limits what the nodes read for an incremental export, which can be far more than they send.
 	reads *rate.Limiter
 
@@ -43,6 +44,7 @@ func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder, reads *ra
 	r := &snapshotReader{cut: req.Snapshot, judge: newJudge(decode, req.Verdicts), excluded: map[string]error{}}
 	r.snapshot = r.cut.Snapshot
 	r.reads = reads
+	r.records = req.Records
 	if req.Since != nil {
 		r.base = r.cut.Base
 		if r.base == nil || r.base.Snapshot != req.Since.Snapshot {
@@ -100,7 +102,7 @@ func (r *snapshotReader) scan(ctx context.Context, rf int, req coord.ListRequest
 		}
 		page, err := cluster.AskAtAnyEpoch(ctx, p, coord.SnapshotRequest{
 			Snapshot: r.snapshot, Keyspace: req.Keyspace, Since: nodeMark(r.base, p).At,
-			After: req.After, Limit: req.Limit, ValueBytes: req.ValueBytes,
+			After: req.After, Limit: req.Limit, ValueBytes: req.ValueBytes, Records: r.records,
 		})
 		if errors.Is(err, coord.ErrSnapshotLost) {
 			r.fail(p.Node.ID, err)

@@ -19,6 +19,12 @@ type preparedStore interface {
 	SkipsComplete(version coord.Head, level coord.Level) bool
 }
 
+// copiedStore is a result of Options.Reserve whose records no backup can read.
+type copiedStore interface {
+	// Copy stores an assigned record on the storage nodes.
+	Copy(context.Context, coord.IdempotentRequest, coord.IdempotencyRecord) error
+}
+
 // startStoreStep starts one call on the operation's idempotency record, and returns at once. Only a call that may block
 // gets a goroutine. The caller holds no lock, and has added a reference for the call, which endStoreStep drops.
 func (o *operation) startStoreStep(step protocol.StoreStep, store coord.Idempotency) {
@@ -89,12 +95,30 @@ func (o *operation) runStoreStep(step protocol.StoreStep, store coord.Idempotenc
 		case protocol.StepRetract:
 			err = store.Retract(ctx, o.record, args.Attempt, args.Version)
 		}
+		if copied, ok := store.(copiedStore); ok && err == nil && record.State == coord.RecordAssigned {
+			err = o.copyRecord(ctx, copied, record, args.Level)
+		}
 	})
 	if fault != nil {
 		o.failStoreStep(fault)
 		return
 	}
 	o.endStoreStep(step, store, record, err)
+}
+
+// copyRecord must precede the sending of a record's version. Otherwise a backup could have the write without its
+// record, and a retry after the restore would apply it again.
+func (o *operation) copyRecord(
+	ctx context.Context, store copiedStore, record coord.IdempotencyRecord, level coord.Level,
+) error {
+	if level != coord.One {
+		return store.Copy(ctx, o.record, record)
+	}
+	// The caller has chosen to write without a quorum, which the copy needs.
+	ctx, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
+	defer cancel()
+	_ = store.Copy(ctx, o.record, record)
+	return nil
 }
 
 // failStoreStep ends a call of the store that has panicked, which fails this request and not the process.

@@ -17,7 +17,7 @@ func (s *Store) Prepare(request coord.IdempotentRequest, attempt coord.AttemptID
 		return s // AssignVersion looks the tenant up, and runs both phases.
 	}
 
-	key := keyIn(tenant.PartitionBy, &request)
+	key := keyIn(tenant, request)
 	s.keys.Prepare(coord.UpdateRequest{
 		Tenant: tenant.ID, Key: key, Fence: request.Stamp.End(), Invites: coord.Invitation(attempt),
 	})

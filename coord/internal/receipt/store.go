@@ -63,23 +63,35 @@ func Key(request *coord.IdempotentRequest) string {
 const maxTagBytes = 200
 
 // keyIn returns Key with the tag of the request's key, if the rule has tags, so that the record needs no further nodes.
-func keyIn(rule ring.PartitionRule, request *coord.IdempotentRequest) string {
-	if tag, ok := ring.HashTag(request.Key); ok && rule == ring.ByTag && len(tag) <= maxTagBytes {
-		return Key(request) + "{" + tag + "}"
+func keyIn(tenant *coord.Tenant, request coord.IdempotentRequest) string {
+	// The name is a hash, which a restore into another keyspace could not change.
+	if former := tenant.Restore.RecordsKeyspace; former != "" && request.Stamp == 0 {
+		request.Tenant = former
 	}
-	return Key(request)
+	if tag, ok := ring.HashTag(request.Key); ok && tenant.PartitionBy == ring.ByTag && len(tag) <= maxTagBytes {
+		return Key(&request) + "{" + tag + "}"
+	}
+	return Key(&request)
 }
 
-// locate returns the key of a request's record. It looks the tenant up only if the partition rule matters.
+// locate returns the key of a request's record. It looks the tenant up only if that matters.
 func (s *Store) locate(ctx context.Context, request *coord.IdempotentRequest) (string, error) {
-	if _, tagged := ring.HashTag(request.Key); !tagged {
+	if _, tagged := ring.HashTag(request.Key); !tagged && request.Stamp != 0 {
 		return Key(request), nil
 	}
+	tenant, err := s.tenantOf(ctx, request)
+	if err != nil {
+		return "", err
+	}
+	return keyIn(tenant, *request), nil
+}
+
+func (s *Store) tenantOf(ctx context.Context, request *coord.IdempotentRequest) (*coord.Tenant, error) {
 	tenant, err := s.tenants.Resolve(inKeyspace(ctx, request), coord.TenantOfKeyspace(request.Tenant))
 	if err != nil {
-		return "", fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
+		return nil, fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
 	}
-	return keyIn(tenant.PartitionBy, request), nil
+	return tenant, nil
 }
 
 // Reserve implements coord.Idempotency with a quorum read, and keeps no reservation. The read must find every

@@ -24,6 +24,8 @@ type Options struct {
 	// Prepare announces an assignment to the store on the storage nodes, and does not block.
 	// It returns that store, for the further steps of this attempt only.
 	Prepare func(coord.IdempotentRequest, coord.AttemptID) coord.Idempotency
+	// Copies is the store on the storage nodes, in its role for the records of other stores.
+	Copies Copies
 }
 
 // Selector leads each request to the store that decides the request. A Selector is safe for concurrent use.
@@ -152,7 +154,7 @@ func (s *Selector) Reserve(
 		case err != nil, record.State == 0:
 			// A missing record means that the reservation expired before the seal was stored.
 		case record.Version.Writer.ID != sealWriter:
-			return record, &binding{store.records, s.cluster, since}, nil
+			return s.bind(ctx, store, since, key, attempt, record)
 		case epoch > t.Epoch:
 			if err = s.cluster.LearnRing(ctx, epoch); err != nil {
 				err = fmt.Errorf("%w: the store was changed at epoch %d: %w",

@@ -110,6 +110,7 @@ func (s *Service) Export(
 ) (err error) {
 	req := coord.ExportRequest{
 		Tenant: r.TenantId, Verdicts: coord.Verdicts{}, Cluster: r.ClusterId, AcceptLoss: r.AcceptDataLoss,
+		Records: r.IncludeRecords,
 	}
 	for i, v := range r.Verdicts {
 		id := v.GetTransactionId()

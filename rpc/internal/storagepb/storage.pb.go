@@ -2697,6 +2697,7 @@ type ScanRequest struct {
 	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // the transaction of a coord.Claim
 	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
 	Journal       bool     `protobuf:"varint,32,opt,name=journal,proto3" json:"journal,omitempty"`                         // The response has journal instead of items.
+	Records       bool     `protobuf:"varint,60,opt,name=records,proto3" json:"records,omitempty"`                         // With snapshot, the page also has the records of explicit idempotency keys.
 	Incarnation   bool     `protobuf:"varint,35,opt,name=incarnation,proto3" json:"incarnation,omitempty"`                 // The response needs only at.incarnation.
 	SkipsGaps     bool     `protobuf:"varint,36,opt,name=skips_gaps,json=skipsGaps,proto3" json:"skips_gaps,omitempty"`    // With brief, the node may leave out the names that Hide has reported.
 	Digest        bool     `protobuf:"varint,34,opt,name=digest,proto3" json:"digest,omitempty"`                           // With brief, the response may have digest instead of the items.
@@ -2908,6 +2909,13 @@ func (x *ScanRequest) GetClaimFor() int64 {
 func (x *ScanRequest) GetJournal() bool {
 	if x != nil {
 		return x.Journal
+	}
+	return false
+}
+
+func (x *ScanRequest) GetRecords() bool {
+	if x != nil {
+		return x.Records
 	}
 	return false
 }
@@ -6506,7 +6514,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\x88\a\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xa2\a\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -6539,7 +6547,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"maxVisited\x12\x14\n" +
 	"\x05claim\x18\x1e \x01(\x03R\x05claim\x12\x1b\n" +
 	"\tclaim_for\x18\x1f \x01(\x03R\bclaimFor\x12\x18\n" +
-	"\ajournal\x18  \x01(\bR\ajournal\x12 \n" +
+	"\ajournal\x18  \x01(\bR\ajournal\x12\x18\n" +
+	"\arecords\x18< \x01(\bR\arecords\x12 \n" +
 	"\vincarnation\x18# \x01(\bR\vincarnation\x12\x1d\n" +
 	"\n" +
 	"skips_gaps\x18$ \x01(\bR\tskipsGaps\x12\x16\n" +

@@ -26,7 +26,7 @@ import (
 type Journal struct {
 	incarnation uint64
 	seed        maphash.Seed
-	// Only repair needs the internal keys. They have their own table, so that they cannot displace the users' keys.
+	// The internal keys that no backup has are only for repair. In their own table, they cannot displace other keys.
 	users, internal *table
 	exports         exports
 	keyspaces       keyspaces
@@ -53,7 +53,7 @@ func (j *Journal) Add(key *coord.Position, version *coord.Head, at time.Duration
 		return // Stamped keys are neither backed up nor repaired.
 	}
 	into := j.users
-	if coord.IsInternalKey(key.Key) {
+	if coord.IsInternalKey(key.Key) && !coord.IsBackedUpRecord(key.Key) {
 		into = j.internal
 	} else {
 		j.keyspaces.add(key.Keyspace, at)

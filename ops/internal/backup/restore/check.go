@@ -57,7 +57,11 @@ func (r *job) read(ctx context.Context, path string) (*source.File, error) {
 		case format.KindVersions:
 			orders[tenant].Add(b.Versions.Versions)
 			versions := r.selected(b.Versions.Versions)
-			selected += int64(len(versions))
+			for _, v := range versions {
+				if !isRecord(v) {
+					selected++
+				}
+			}
 			if err := checkVersions(versions); err != nil && refused[tenant] == nil {
 				refused[tenant] = fmt.Errorf("tenant %q cannot be restored: %s: %w",
 					tenant, source.DisplayName(path), err)

@@ -321,17 +321,20 @@ func (r *job) chosen(id string) bool {
 	return (r.opts.Tenant == "" || r.opts.Tenant == id) && !r.last().Totals[id].Gone
 }
 
-// selected returns the versions whose keys begin with one of Options.Prefixes, if any prefix is given.
+// selected returns the versions whose keys begin with one of Options.Prefixes, if any prefix is given. The
+// name of an idempotency record does not tell its key, so all records are selected.
 func (r *job) selected(versions []*format.Version) []*format.Version {
 	if len(r.opts.Prefixes) == 0 {
 		return versions
 	}
 	return slices.DeleteFunc(versions, func(v *format.Version) bool {
-		return !slices.ContainsFunc(r.opts.Prefixes, func(prefix string) bool {
+		return !isRecord(v) && !slices.ContainsFunc(r.opts.Prefixes, func(prefix string) bool {
 			return strings.HasPrefix(v.Key, prefix)
 		})
 	})
 }
+
+func isRecord(v *format.Version) bool { return coord.IsBackedUpRecord(v.Key) }
 
 // versionSource yields a tenant's versions as Chain.Next does.
 type versionSource interface {

@@ -179,12 +179,24 @@ func (r *job) stillThere(ctx context.Context, t *target) (*pb.GetTenantResponse,
 	return now, err
 }
 
-// restore imports one batch of a tenant's versions.
-func (r *job) restore(ctx context.Context, t *target, versions []*format.Version) error {
+// restore imports one batch of a tenant's versions. Its idempotency records are no keys of the user, and do not count.
+func (r *job) restore(ctx context.Context, t *target, batch []*format.Version) error {
+	var records, versions []*format.Version
+	for _, v := range batch {
+		if isRecord(v) {
+			records = append(records, v)
+		} else {
+			versions = append(versions, v)
+		}
+	}
+	if _, err := r.importVersions(ctx, t.live, records); err != nil {
+		return err
+	}
 	done, err := r.importVersions(ctx, t.live, versions)
 	if err != nil {
 		return err
 	}
+
 	if t.standing == missing {
 		// A new tenant has a version already only if a slow attempt of this restore has written it.
 		done.Written += done.Kept - done.Newer
@@ -207,6 +219,9 @@ func (r *job) restore(ctx context.Context, t *target, versions []*format.Version
 func (r *job) importVersions(
 	ctx context.Context, tenant *pb.GetTenantResponse, versions []*format.Version,
 ) (done *pb.ImportVersionsResponse, err error) {
+	if len(versions) == 0 {
+		return new(pb.ImportVersionsResponse), nil
+	}
 	req := &pb.ImportVersionsRequest{TenantId: tenant.GetTenantId(), Keyspace: tenant.GetKeyspace(), Versions: versions}
 	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
 		done, err = r.conn.ImportVersions(ctx, req)

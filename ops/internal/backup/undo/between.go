@@ -85,7 +85,7 @@ func (n *inspection) visit(block *format.Block) {
 		}
 	case block.Kind == format.KindVersions:
 		for _, v := range block.Versions.Versions {
-			if n.err == nil {
+			if n.err == nil && !coord.IsBackedUpRecord(v.Key) {
 				n.err = n.see(v)
 			}
 		}

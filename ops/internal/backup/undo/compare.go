@@ -70,6 +70,9 @@ func (u *job) compare(ctx context.Context, t *tenant, cursors *merge.Cursors) er
 		if key == "" {
 			break
 		}
+		if coord.IsBackedUpRecord(key) {
+			continue // An undone request must not take effect again when it is retried.
+		}
 		compared.Add(1)
 		if err := add(key, &from, &to); err != nil {
 			return err
