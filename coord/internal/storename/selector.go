@@ -153,6 +153,8 @@ func (s *Selector) Reserve(
 		switch epoch := uint64(record.Version.Timestamp); {
 		case err != nil, record.State == 0:
 			// A missing record means that the reservation expired before the seal was stored.
+		case s.cluster.View().Topology.Idempotency.Since != since:
+			// The nodes have told of a change. Their record may be only the copy of one that the new store decides.
 		case record.Version.Writer.ID != sealWriter:
 			return s.bind(ctx, store, since, key, attempt, record)
 		case epoch > t.Epoch:

@@ -606,14 +606,21 @@ func TestKV_RetryLearnsItsOutcomeOrIsToldToStop(t *testing.T) {
 				})
 				return err
 			}
+			const roundTrip = 80 * time.Millisecond
 			var first *cluster.Coordinator
 			first = c.AddCoordinator(func(o *engine.Options) {
 				o.Idempotency = interruptedRecords{o.Idempotency, func() {
-					for _, n := range c.Nodes() {
-						first.Route(n).Set(test.cut)
-					}
+					// The copy of the record takes two round trips, and the proposal is then on its way.
+					time.AfterFunc(2*roundTrip+roundTrip/4, func() {
+						for _, n := range c.Nodes() {
+							first.Route(n).Set(test.cut)
+						}
+					})
 				}, 800 * time.Millisecond}
 			})
+			for _, n := range c.Nodes() {
+				first.Route(n).SetRoundTrip(roundTrip)
+			}
 			second := c.Coordinators[0]
 			expect(c, "the first attempt succeeds", increment(first, "order") == nil, test.cut == cluster.Up)
 			for range test.others {

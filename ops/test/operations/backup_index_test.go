@@ -24,7 +24,7 @@ func TestBackup_RestoreOfATenantReadsOnlyItsParts(t *testing.T) {
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		s.create(3, "shop")
 		s.add("first", "shop")
-		s.expect("formats of a full backup", s.formats(s.backUp(false)), "5 4")
+		s.expect("formats of a full backup", s.formats(s.backUp(false)), "8 7")
 		s.add("second", "shop")
 		s.backUp(true)
 

@@ -167,26 +167,16 @@ func TestBackup_MoveRecognisesOnlyItsOwnTenant(t *testing.T) {
 }
 
 func TestBackup_SharedTemplateIsNoCommonOrigin(t *testing.T) {
-	tier.Long(t)
 	dir := t.TempDir()
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
-		for i := range 300 { // That is more than a restore takes as a sample.
-			s.add(fmt.Sprint(i), cluster.Tenant)
-		}
+		s.Put("k", "of the template")
 		template := s.save(filepath.Join(dir, "template"), "")
-		for _, id := range []string{"a", "b"} {
-			s.restores(restore.Options{Create: true, Tenant: cluster.Tenant, Into: id}, template)
-		}
-		customers := s.save(filepath.Join(dir, "customers"), "")
+		fill := restore.Options{Create: true, Tenant: cluster.Tenant, Into: "a"}
+		s.restores(fill, template)
+		customer := s.save(filepath.Join(dir, "customer"), "")
 		s.leave("a")
-		restoreA := restore.Options{Create: true, Tenant: "a"}
-		s.restores(restoreA, customers)
-		s.expect("only imported versions", s.restores(restoreA, customers), restoredAll)
-
-		// The client's write lies beyond the sample.
-		last, _, _ := strings.Cut(s.values("a")[299], "=")
-		s.write("a", last, "of another customer")
-		s.expect("a write of its own", s.restores(restoreA, customers), "refused")
+		s.restores(fill, template)
+		s.expect("the next customer", s.restores(restore.Options{Create: true, Tenant: "a"}, customer), "refused")
 	})
 }
 

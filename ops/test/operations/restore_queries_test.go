@@ -55,7 +55,7 @@ func (s *chainSite) mustRestore(opts restore.Options, path string) *restore.Resu
 }
 
 func TestBackup_OnlyDefinitionsNeedTheNewFormat(t *testing.T) {
-	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+	runChainSite(t, cluster.Config{BeforeUpgrade: true}, func(s *chainSite) {
 		full := s.backUp(false)
 		s.expect("formats without an index", s.formats(full), "5 4")
 

@@ -2,6 +2,7 @@ package operations_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -52,10 +53,6 @@ func runWithUsers(t *testing.T, emails string, test func(*chainSite)) {
 	})
 }
 
-func TestBackup_UniqueIndexNeedsANewFormat(t *testing.T) {
-	runWithUsers(t, "a", func(s *chainSite) { s.expect("formats", s.formats(s.backUp(false)), "7 6") })
-}
-
 func TestBackup_OmitsGuards(t *testing.T) {
 	runWithUsers(t, "a b", func(s *chainSite) {
 		full := s.backUp(false)
@@ -86,17 +83,50 @@ func TestBackup_WholeRestoreChecksAUniqueIndexAfterTheKeys(t *testing.T) {
 		result := s.mustRestore(restore.Options{}, store)
 		s.expect("duplicates", result.UniqueIndexes[0].First, "[{shop user/1 user/2}]")
 		s.expectHolders("a", "user/1", "user/2")
+		s.expect("closed", result.Closed, "[shop]")
 		x := s.Topology().Indexes[0]
 		s.expect("unique and checked", []bool{x.Unique, x.Checked}, "[true false]")
 	})
 }
 
-func TestBackup_RestoreIntoAUniqueIndexAdvisesACheck(t *testing.T) {
+func TestBackup_DuplicatesKeepATenantClosed(t *testing.T) {
 	runWithUsers(t, "a", func(s *chainSite) {
 		s.backUp(false)
 		store := s.store.Path("")
-		s.expect("after a whole restore", s.mustRestore(restore.Options{}, store).TenantsToCheck, "[shop t]")
-		s.expect("after one tenant", s.mustRestore(restore.Options{Tenant: "shop"}, store).TenantsToCheck, "[shop]")
+		s.leave("shop")
+		s.signUp("shop")
+		s.setEmail(2, "a")
+		merge := restore.Options{Tenant: "shop", Into: "shop"}
+		s.expectText("result", s.restores(merge, store), "1 duplicate")
+		s.expect("read", s.read("shop", "user/1"), tenantClosed)
+
+		_, err := s.Engine().Transactions.Update(s.Context(), coord.UpdateRequest{
+			Tenant: "shop", Key: "user/2", Update: func(coord.State, time.Time) (coord.Mutation, any) {
+				return coord.Mutation{Kind: coord.MutationDelete}, nil
+			},
+		})
+		s.Must(err)
+		s.expect("without the duplicate", s.restores(merge, store), restoredAll)
+		s.expect("read at the end", s.read("shop", "user/1"), `{"email":"a"}`)
+	})
+}
+
+func TestBackup_NoDeclarationTrustsACheckFromBeforeARestore(t *testing.T) {
+	runWithUsers(t, "a", func(s *chainSite) {
+		s.backUp(false)
+		s.leave("shop")
+		s.signUp("shop")
+		s.setEmail(2, "a")
+		s.intercepted(func(request any) error {
+			if _, checks := request.(*pb.EnforceUniqueRequest); checks {
+				return errors.New("killed")
+			}
+			return nil
+		}).restores(restore.Options{Tenant: "shop", Into: "shop"}, s.store.Path(""))
+
+		check, err := s.conn.MakeUnique(s.Context(), usersByEmail(), progress.Silent{})
+		s.Must(err)
+		s.expect("duplicates", check.First, "[{shop user/1 user/2}]")
 	})
 }
 

@@ -327,12 +327,12 @@ func TestDamagedManifestsAreFound(t *testing.T) {
 		}
 	}
 	// One of a later release is neither used nor removed.
-	h.must(os.WriteFile(path, bytes.Replace(text, []byte(`"format":1`), []byte(`"format":7`), 1), 0o600))
+	h.must(os.WriteFile(path, bytes.Replace(text, []byte(`"format":1`), []byte(`"format":8`), 1), 0o600))
 	own := h.add(Manifest{}, nil)
 	policy := Policy{Keep: 1}
 	l := h.list()
 	if len(l.orphans) > 0 || len(policy.expired(l, &Entry{Manifest: *own}, time.Now().Add(day))) > 0 ||
-		l.Last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 7") }) == nil {
+		l.Last(func(e *Entry) bool { return strings.Contains(e.Problem, "format 8") }) == nil {
 		t.Errorf("%+v", l)
 	}
 }

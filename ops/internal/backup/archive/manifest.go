@@ -61,6 +61,8 @@ type Manifest struct {
 	HasDefinitions bool `json:"has_definitions,omitempty"`
 	HasUnique      bool `json:"has_unique,omitempty"`  // HasUnique is set if one of those indexes is unique.
 	HasRecords     bool `json:"has_records,omitempty"` // HasRecords is format.Contents.Records.
+	// HasRevocations is set if the data has revocations. The manifest omits them, because it is not encrypted.
+	HasRevocations bool `json:"has_revocations,omitempty"`
 	// BegunFor lists the storage nodes for whose return the chain's full backup was made. They cause no further one.
 	BegunFor []string `json:"begun_for,omitempty"`
 

@@ -226,7 +226,7 @@ func TestBlocksInAnotherOrderAreFound(t *testing.T) {
 
 func TestUnknownFormatsAreRejected(t *testing.T) {
 	for other, want := range map[uint32]string{
-		1: "a build before 0.1.0", formatUnique + 1: "use the newer release",
+		1: "a build before 0.1.0", formatRecords + 1: "use the newer release",
 	} {
 		file := exampleFile(t)
 		binary.LittleEndian.PutUint32(file[len(magic):], other)

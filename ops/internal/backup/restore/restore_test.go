@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/backuptest"
@@ -29,7 +30,7 @@ import (
 // slowImports is a coordinator that finds each version in place, as after an attempt that has timed out.
 type slowImports struct {
 	pb.CoordinatorServiceClient
-	exists bool
+	tenant *pb.GetTenantResponse // tenant is nil until it is created.
 }
 
 func (*slowImports) BeginBackup(
@@ -53,17 +54,24 @@ func (*slowImports) ListIndexes(
 func (c *slowImports) GetTenant(
 	context.Context, *pb.GetTenantRequest, ...grpc.CallOption,
 ) (*pb.GetTenantResponse, error) {
-	if !c.exists {
+	if c.tenant == nil {
 		return nil, status.Error(codes.NotFound, "no tenant")
 	}
-	return &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop"}, nil
+	return proto.CloneOf(c.tenant), nil
 }
 
 func (c *slowImports) CreateTenant(
-	context.Context, *pb.CreateTenantRequest, ...grpc.CallOption,
+	_ context.Context, req *pb.CreateTenantRequest, _ ...grpc.CallOption,
 ) (*pb.CreateTenantResponse, error) {
-	c.exists = true
+	c.tenant = &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop", Restore: req.Restore}
 	return new(pb.CreateTenantResponse), nil
+}
+
+func (c *slowImports) SetTenant(
+	_ context.Context, req *pb.SetTenantRequest, _ ...grpc.CallOption,
+) (*pb.SetTenantResponse, error) {
+	c.tenant.Restore = req.Restore
+	return new(pb.SetTenantResponse), nil
 }
 
 func (*slowImports) ImportVersions(

@@ -141,7 +141,7 @@ func (o *Opener) Definitions(ctx context.Context, b *File) ([]coord.Index, error
 
 // Revocations returns the revocations of a backup. Like Definitions, it may have to read the first block.
 func (o *Opener) Revocations(ctx context.Context, b *File) ([]format.Revocation, error) {
-	if m := o.Manifests[b.Path]; m == nil || !m.HasRecords || b.Contents.Records {
+	if m := o.Manifests[b.Path]; m == nil || !m.HasRevocations || len(b.Contents.Revocations) > 0 {
 		return b.Contents.Revocations, nil
 	}
 	contents, err := o.Peek(ctx, b.Path)

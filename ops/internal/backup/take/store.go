@@ -128,6 +128,7 @@ func (s *storeJob) upload(ctx context.Context) (*archive.Manifest, error) {
 	m.HasDefinitions = len(c.Definitions) > 0
 	m.HasUnique = c.HasUnique()
 	m.HasRecords = c.Records
+	m.HasRevocations = len(c.Revocations) > 0
 	m.Missing = s.unread
 	m.OneMoment = c.Moment != 0
 	if m.OneMoment {

@@ -52,10 +52,6 @@ func testCommands(t *testing.T, commands, server string) {
 		{"put fruit pear"},
 		{"backup -out bucket/", "changed since"},
 		{"delete fruit"},
-		{"restore bucket/ -tenant default -into copy"},
-		{"get fruit -tenant copy", "pear"},
-		{`query order/ status="open" -tenant copy`, "order/1"},
-		{"tenant limits copy", "7654321"},
 		{"tenant create shop"},
 		{"import redis redis.rdb -tenant shop"},
 		{"tenant list", "shop"},
@@ -63,6 +59,12 @@ func testCommands(t *testing.T, commands, server string) {
 	} {
 		run(commands, step[0], step[1])
 	}
+
+	// A restore closes its tenants, which the previous release cannot do. So only its own command restores into it.
+	run(*oldProgram, "restore bucket/ -tenant default -into copy", "")
+	run(commands, "get fruit -tenant copy", "pear")
+	run(commands, `query order/ status="open" -tenant copy`, "order/1")
+	run(commands, "tenant limits copy", "7654321")
 
 	// Going back after the finish needs one build to restore what the other has written.
 	run(server, "restore bucket/ -tenant default -into other", "")

@@ -48,9 +48,9 @@ func TestRestoreSinceAFile(t *testing.T) {
 	other := source.save(source.store + "other")
 
 	target.Expect(1, "was not restored here", "restore", "-since", full, full, second)
-	target.Expect(1, "does not exist", "restore", "-since", full, second, "-tenant", "shop", "-into", "typo")
+	target.Expect(1, "was not restored here", "restore", "-since", full, second, "-tenant", "shop", "-into", "typo")
 	target.Run("restore", full)
-	target.Expect(1, "lacks its values", "restore", "-since", second, third, "-tenant", "shop")
+	target.Expect(1, "must name the backup", "restore", "-since", second, third, "-tenant", "shop")
 	target.Expect(1, "which is missing", "restore", second)
 	target.Expect(1, "does not continue", "restore", "-since", full, third)
 	target.Expect(1, "does not continue", "restore", "-since", other, full, second)
