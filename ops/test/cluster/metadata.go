@@ -96,21 +96,36 @@ func (c *Cluster) restoreDump(path string, dump Dump) {
 	})
 }
 
-// restoreColumns applies or undoes the part of migration 2 that cannot run twice, so that the tables fit a dump.
+// addedColumns are the columns that migrations add to the table of tenants, in their order.
+var addedColumns = []struct {
+	migration        int
+	name, definition string
+}{
+	{2, "partition_by", "INTEGER NOT NULL DEFAULT 0"},
+	{2, "frozen", "INTEGER NOT NULL DEFAULT 0"},
+	{2, "audit", "INTEGER NOT NULL DEFAULT 0"},
+	{3, "state", "TEXT NOT NULL DEFAULT ''"},
+}
+
+// restoreColumns applies or undoes the parts of migrations that cannot run twice, so that the tables fit a dump.
 func restoreColumns(tx *sql.Tx, dump Dump) error {
-	found, err := selectRows(tx, "SELECT 1 FROM pragma_table_info('tenants') WHERE name = 'partition_by'")
-	switch migrated := len(dump["pairdb_migrations"]) >= 2; {
-	case err != nil, dump["pairdb_migrations"] == nil: // A dump of single tables leaves the schema alone.
-	case migrated && len(found) == 0:
-		_, err = tx.Exec(`ALTER TABLE tenants ADD COLUMN partition_by INTEGER NOT NULL DEFAULT 0;
-			ALTER TABLE tenants ADD COLUMN frozen INTEGER NOT NULL DEFAULT 0;
-			ALTER TABLE tenants ADD COLUMN audit INTEGER NOT NULL DEFAULT 0`)
-	case !migrated && len(found) > 0:
-		_, err = tx.Exec(`ALTER TABLE tenants DROP COLUMN partition_by;
-			ALTER TABLE tenants DROP COLUMN frozen;
-			ALTER TABLE tenants DROP COLUMN audit`)
+	if dump["pairdb_migrations"] == nil {
+		return nil // A dump of single tables leaves the schema alone.
 	}
-	return err
+	for _, column := range addedColumns {
+		found, err := selectRows(tx, "SELECT 1 FROM pragma_table_info('tenants') WHERE name = '"+column.name+"'")
+		switch migrated := len(dump["pairdb_migrations"]) >= column.migration; {
+		case err != nil:
+		case migrated && len(found) == 0:
+			_, err = tx.Exec("ALTER TABLE tenants ADD COLUMN " + column.name + " " + column.definition)
+		case !migrated && len(found) > 0:
+			_, err = tx.Exec("ALTER TABLE tenants DROP COLUMN " + column.name)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // EmptyDump returns the metadata store at the moment of its creation.
