@@ -87,6 +87,8 @@ func (v revocations) List(ctx context.Context) ([]coord.Revocation, error) {
 	return nil, nil
 }
 
+func (revocations) Known() []coord.Revocation { return nil }
+
 // indexes keeps nothing either, and reaches the fake in the same way.
 type indexes struct{ Engine }
 
@@ -96,6 +98,8 @@ func (x indexes) Delete(ctx context.Context, _ coord.Index) error {
 	x.Status(ctx)
 	return nil
 }
+
+func (indexes) ForgetChecks(context.Context, string) error { return nil }
 
 func (x indexes) enforce(ctx context.Context, req coord.UniqueRequest) (coord.UniquePage, error) {
 	return coord.UniquePage{Stage: coord.UniqueDone, Passed: true}, x.Delete(ctx, req.Index)
