@@ -103,7 +103,7 @@ type Tenant struct {
 	ID                string
 	ReplicationFactor int
 	CreatedAt         time.Time // CreatedAt has whole seconds.
-	UpdatedAt         time.Time // UpdatedAt has whole seconds, and rises with every change of limits, settings or state.
+	UpdatedAt         time.Time // UpdatedAt has whole seconds, and rises with each change of limits or settings.
 	Limits            TenantLimits
 	// Keyspace is the name under which storage nodes keep the tenant's keys. Keyspace equals ID unless a tenant
 	// with the same id was deleted before. A new keyspace hides the old keys that are still being removed.

@@ -312,6 +312,10 @@ moment is not later than -at:
 Of files, name the full backup and the incremental ones after it, oldest first.
 One FILE can be - for standard input, which is first copied to a temporary file.
 
+A tenant is closed to clients until it has all keys, and its unique indexes have
+no duplicates. The backup's revocations of tokens are applied first. A backup of
+one tenant from another cluster opens it only if the tenant was frozen there.
+
 A restore rebuilds lost data: each version is written to a quorum of its
 replicas, and a newer version is never replaced. To take back a mistake, use
 coordinator undo.
@@ -325,14 +329,14 @@ With -since, only the changes after a backup that was restored already are sent:
   coordinator restore -since monday.backup tuesday.backup
 
 A tenant that fails does not stop the others; the exit code is then 1. If a
-restore was interrupted, run the command again to continue it.`,
+restore was interrupted, the tenant stays closed: run the command again.`,
 		Flags: g.conn.flags("tenant", onlyTenant(&g.restoring.Tenant),
 			stringFlag(&g.at, "at",
 				"restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z"),
 			stringFlag(&g.restoring.Into, "into",
 				"with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, "+
 					"into any that exists"),
-			stringFlag(&g.restoring.Since, "since", "skip the chain up to this `FILE`, which was restored already"),
+			stringFlag(&g.restoring.Since, "since", "skip the chain up to this `FILE`, which was restored last"),
 			identityFlag(&g.restoring.IdentityFiles),
 			stringFlag(&g.restoring.Cluster, "cluster", "choose among the backups of the cluster with this `ID`"),
 			&cli.GenericFlag{

@@ -72,6 +72,7 @@ func stored(t *testing.T, name string, data []byte) {
 // restores is a coordinator for restores. It keeps all versions that are newer.
 type restores struct {
 	exists  bool // the tenant shop
+	state   *pb.RestoreState
 	imports []*pb.ImportVersionsRequest
 }
 
@@ -83,7 +84,10 @@ func (r *restores) start(t *testing.T) string {
 			if !r.exists {
 				return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "no such tenant")
 			}
-			return &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop", ReplicationFactor: 3}, nil
+			return &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop", ReplicationFactor: 3, Restore: r.state}, nil
+		case *pb.SetTenantRequest:
+			r.state = q.Restore
+			return new(pb.SetTenantResponse), nil
 		case *pb.BeginBackupRequest:
 			return &pb.BeginBackupResponse{ClusterId: "c1"}, nil
 		case *pb.ListRevocationsRequest:

@@ -180,7 +180,7 @@ type CoordinatorServiceClient interface {
 	GetTenantLimits(ctx context.Context, in *GetTenantLimitsRequest, opts ...grpc.CallOption) (*GetTenantLimitsResponse, error)
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
 	SetTenantLimits(ctx context.Context, in *SetTenantLimitsRequest, opts ...grpc.CallOption) (*SetTenantLimitsResponse, error)
-	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
+	// SetTenant freezes or closes a tenant, and turns its audit log on or off, on all coordinators. The first two return
 	// only after the write timeout, when the writes in progress have ended.
 	SetTenant(ctx context.Context, in *SetTenantRequest, opts ...grpc.CallOption) (*SetTenantResponse, error)
 	// CreateIndex defines an index, unless it exists. Call ListIndexes, or repeat the call, until the index is usable.
@@ -255,7 +255,8 @@ type CoordinatorServiceClient interface {
 	ExportVersions(ctx context.Context, in *ExportVersionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVersionsResponse], error)
 	// ImportVersions writes versions to a quorum of their replicas. It never replaces a
 	// newer version, and sending versions again has no effect. If it fails, some
-	// versions may have been written: send all of them again.
+	// versions may have been written: send all of them again. It passes unique indexes, and voids their checks.
+	// Close the tenant first, or a client's write can hide a version that arrives later.
 	ImportVersions(ctx context.Context, in *ImportVersionsRequest, opts ...grpc.CallOption) (*ImportVersionsResponse, error)
 	// UndoChanges gives keys their content from an earlier backup, as new versions, if they are still
 	// as in a later backup. Each key is decided atomically, but not the request. If it fails, some
@@ -997,7 +998,7 @@ type CoordinatorServiceServer interface {
 	GetTenantLimits(context.Context, *GetTenantLimitsRequest) (*GetTenantLimitsResponse, error)
 	// SetTenantLimits changes the limits of a tenant on all coordinators.
 	SetTenantLimits(context.Context, *SetTenantLimitsRequest) (*SetTenantLimitsResponse, error)
-	// SetTenant freezes or unfreezes a tenant, and turns its audit log on or off, on all coordinators. A freeze returns
+	// SetTenant freezes or closes a tenant, and turns its audit log on or off, on all coordinators. The first two return
 	// only after the write timeout, when the writes in progress have ended.
 	SetTenant(context.Context, *SetTenantRequest) (*SetTenantResponse, error)
 	// CreateIndex defines an index, unless it exists. Call ListIndexes, or repeat the call, until the index is usable.
@@ -1072,7 +1073,8 @@ type CoordinatorServiceServer interface {
 	ExportVersions(*ExportVersionsRequest, grpc.ServerStreamingServer[ExportVersionsResponse]) error
 	// ImportVersions writes versions to a quorum of their replicas. It never replaces a
 	// newer version, and sending versions again has no effect. If it fails, some
-	// versions may have been written: send all of them again.
+	// versions may have been written: send all of them again. It passes unique indexes, and voids their checks.
+	// Close the tenant first, or a client's write can hide a version that arrives later.
 	ImportVersions(context.Context, *ImportVersionsRequest) (*ImportVersionsResponse, error)
 	// UndoChanges gives keys their content from an earlier backup, as new versions, if they are still
 	// as in a later backup. Each key is decided atomically, but not the request. If it fails, some

@@ -92,8 +92,8 @@ func readScanRequest(m *storagepb.ScanRequest) coord.NodeRequest {
 		return coord.JournalRequest{Span: readSpan(m.Span), Keyspace: m.Keyspace, Limit: int(m.Limit)}
 	case m.Snapshot != 0:
 		return coord.SnapshotRequest{
-			Snapshot: coord.SnapshotID(m.Snapshot), Keyspace: m.Keyspace, Since: readMoment(m.Since), Records: m.Records,
-			After: readPosition(m.After), Limit: int(m.Limit), ValueBytes: int(m.ValueBytes),
+			Snapshot: coord.SnapshotID(m.Snapshot), Keyspace: m.Keyspace, Since: readMoment(m.Since),
+			After: readPosition(m.After), Limit: int(m.Limit), ValueBytes: int(m.ValueBytes), Records: m.Records,
 		}
 	case m.DeadFor != 0:
 		return coord.GarbageRequest{

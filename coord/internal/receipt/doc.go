@@ -19,6 +19,8 @@
 // An assignment may also arrive after another attempt has released or retracted its own. That assignment is then the
 // first: a retracted version can never take effect, and no replica receives a version before the version is assigned.
 //
+// The Store also has copies of the records of other stores, for backups (copies.go).
+//
 // A record is the completion record of RIFL (Lee et al., "Implementing Linearizability at Large Scale and Low
 // Latency", 2015).
 //

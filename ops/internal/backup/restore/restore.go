@@ -405,7 +405,8 @@ func (r *job) restoreAll(ctx context.Context, targets []*target) error {
 	finishing.SetLimit(settingsAtOnce)
 	finish := func(t *target) {
 		finishing.Go(func() error {
-			if t.err = r.finish(ctx, t); t.err != nil {
+			t.err = r.finish(ctx, t)
+			if t.err != nil {
 				return r.fail(ctx, t, t.err)
 			}
 			return nil

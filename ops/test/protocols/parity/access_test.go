@@ -30,11 +30,11 @@ var accessRules = map[string]string{
 	"admin monitor backup":        "GetStatus ListTenants list-tenants ListIndexes list-indexes GET:v1/indexes",
 	"admin monitor": "ListStorageNodes ListCoordinators ListMigrations GetMigrationStatus GetUpgradeStatus " +
 		"list-storage-nodes get-migration GET:events",
-	"admin backup":  "BeginBackup ExportVersions EndBackup RecordBackup",
+	"admin backup":  "BeginBackup ExportVersions EndBackup RecordBackup ListRevocations",
 	"admin storage": "AddStorageNode add-storage-node",
 	"admin": "CreateTenant UpdateReplicationFactor DeleteTenant SetTenantLimits RemoveStorageNode PlanNodeChange " +
 		"AcceptOlderDisks RecoverMetadata ApplyZones CancelMigration FinishUpgrade SwitchIdempotencyStore " +
-		"RepairReplicas CompactNodes ImportVersions UndoChanges Explain RevokeTokens ListRevocations " +
+		"RepairReplicas CompactNodes ImportVersions UndoChanges Explain RevokeTokens " +
 		"CreateIndex DeleteIndex create-index delete-index EnforceUnique enforce-unique " +
 		"SetTenant delete-tenant set-tenant-limits POST:v1/tenants PUT:limits POST:settings " +
 		"create-tenant set-replication-factor remove-storage-node POST:key POST:changes POST:trace",
