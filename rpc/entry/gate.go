@@ -220,3 +220,9 @@ func (g *Gate) Rejections() *rejections.Counter { return g.opts.Rejections }
 
 // MaxTimeout returns the longest time that a single request may take.
 func (g *Gate) MaxTimeout() time.Duration { return max(g.opts.ReadTimeout, g.opts.WriteTimeout) }
+
+// DefaultLevel returns the consistency level of requests that name none.
+func (g *Gate) DefaultLevel() coord.Level { return cmp.Or(g.opts.DefaultLevel, coord.Quorum) }
+
+// HasUniqueIndex reports whether a unique index covers a key.
+func (g *Gate) HasUniqueIndex(tenant, key string) bool { return g.Checker.hasUniqueIndex(tenant, key) }

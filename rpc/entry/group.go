@@ -28,14 +28,12 @@ type Group struct {
 
 	// Add sets these fields.
 	demand  limit.Demand
-	sizes   []int      // sizes has the bytes that each operation writes.
-	growth  limit.Need // growth is what the writes add to the tenant's storage at most.
-	invalid error      // invalid is the error of the first invalid or forbidden operation.
+	sizes   []int // sizes has the bytes that each operation writes.
+	invalid error // invalid is the error of the first invalid or forbidden operation.
 
 	// These fields apply from Admit to Release.
-	grant    *limit.Grant
-	reserved bool // reserved is set once the quota has been charged with growth.
-	started  int  // started counts the operations that Take has allowed.
+	grant   *limit.Grant
+	started int // started counts the operations that Take has allowed.
 
 	results groupResults
 }
@@ -62,9 +60,6 @@ func (group *Group) Add(r *KeyRequest, readOnly bool) {
 	if err == nil && writesValue {
 		err = check.Value(r.Value, group.gate.opts.MaxValue)
 		size = len(r.Value)
-		for resource, bytes := range group.gate.Checker.maxNeed(r, len(r.Value)) {
-			group.growth[resource] += bytes
-		}
 	}
 	group.demand.Bytes += size
 	group.sizes = append(group.sizes, size)
@@ -85,28 +80,6 @@ func (group *Group) Admit(ctx context.Context) (err error) {
 	}
 	group.grant, err = group.gate.admitAll(ctx, tenant, group.demand, group.gate.MaxTimeout())
 	return err
-}
-
-// Reserve charges the tenant's quota for all writes of an admitted group, so that the quota cannot reject only some.
-// If the result is false without an error, the current values decide: the protocol must then start one transaction
-// with Operation.Group set, instead of the writes. A group that is too large for a transaction gets the quota's error.
-func (group *Group) Reserve(tenant string) (fits bool, err error) {
-	if group.growth == (limit.Need{}) {
-		return true, nil
-	}
-
-	limiter := group.gate.limiter
-	group.reserved = limiter.Reserve(tenant, group.growth)
-	fitsTransaction := group.demand.Operations <= coord.MaxTransactionKeys &&
-		group.demand.Bytes <= coord.MaxChangedBytes
-	if group.reserved || fitsTransaction {
-		return group.reserved, nil
-	}
-
-	// Unlike Limiter.Reserve, Store counts the rejection, and says which part of the quota is full.
-	err = limiter.Store(tenant, group.growth)
-	group.reserved = err == nil
-	return group.reserved, err
 }
 
 // admitAll admits all operations of a request with several keys. The deadline of ctx can shorten the timeout.

@@ -33,6 +33,8 @@ type Operation struct {
 	Follow   string       // Follow is the result of Engine.Follow for an update or transaction, even a failed one.
 	Omitted  bool         // Omitted means that the value is larger than the client accepts.
 	Trace    *coord.Trace // Trace is nil if nothing was recorded.
+	// Superseded is set, instead of Failure, after an error that Transaction.Superseded has accepted.
+	Superseded bool
 
 	// The following fields say who learns of the operation's end.
 	gate    *Gate
@@ -117,9 +119,6 @@ func (g *Gate) StartWrite(ctx context.Context, o *Operation, r *KeyRequest, pare
 func (g *Gate) reserveSpace(o *Operation, r *KeyRequest) bool {
 	if !g.limiter.HasQuota(&o.pass, r.Tenant) {
 		return true
-	}
-	if o.Group != nil && o.Group.reserved {
-		return true // The group has paid for all its writes. A second charge could reject some of them.
 	}
 	return g.limiter.Reserve(r.Tenant, g.Checker.maxNeed(r, len(r.Value)))
 }
@@ -382,6 +381,14 @@ func (o *Operation) end(err error) {
 	defer panics.Handle(o.failUnreported)
 
 	o.Err = err
+	o.Superseded = o.transaction.isSuperseded(err)
+	if o.Superseded {
+		if class := classify(err); o.endSpan != nil {
+			o.endSpan(class.code, class.reason)
+		}
+		return
+	}
+
 	o.logWrite(err)
 	if o.blockingCtx != nil {
 		// A blocking call such as Gate.Write leaves it to Gate.Serve to convert and report the error.

@@ -30,6 +30,11 @@ type Transaction struct {
 	// Continues marks a further attempt of a request that was already admitted, such as a script. The bytes that the
 	// earlier attempts have used must not make the rate limit reject this attempt.
 	Continues bool
+	// Operations is how many operations the transaction counts as in the tenant's rate, if it has fewer keys.
+	Operations int
+	// A non-nil Superseded is asked about a failure without effect, and reports whether the protocol will serve its
+	// client in another way. The failure then appears in no metric or log, and the Gate sets Operation.Superseded.
+	Superseded func(error) bool
 	// The Gate sets Follow as in Operation, and Result when the transaction has ended.
 	Follow string
 	Result coord.TransactionResult
@@ -107,7 +112,7 @@ func (o *Operation) transact(t *Transaction) (err error) {
 	return err
 }
 
-// transact validates, admits and runs a transaction. group is nil unless the transaction replaces a group's writes.
+// transact validates, admits and runs a transaction. group is nil unless the transaction does a group's operations.
 func (g *Gate) transact(
 	ctx context.Context, t *Transaction, began time.Time, group *Group,
 ) (coord.TransactionResult, error) {
@@ -124,7 +129,6 @@ func (g *Gate) transact(
 	var grant *limit.Grant
 	if group != nil {
 		grant = group.grant // The group was admitted for the same keys and values, which must not count twice.
-		grant.TakeRest()
 	} else {
 		grant, err = g.admitAll(ctx, t.Tenant, demand, time.Until(req.Deadline))
 		if err != nil {
@@ -150,7 +154,14 @@ func (g *Gate) transact(
 
 	meter := transactionMeter{Transaction: t, gate: g, grant: grant, declared: demand.Operations}
 	meter.used = keyCount{declared: keys, seen: make([]bool, len(keys))}
+	if group != nil && g.limiter.HasByteRate(t.Tenant) {
+		meter.lockBytes = map[string]int{}
+	}
 	result, engineErr := meter.execute(ctx, &req, &pass)
+	if group != nil {
+		// A group pays for the values from its own share, or it would get the tenant's other requests rejected.
+		grant.Fetched(meter.readBytes)
+	}
 
 	// A failed transaction also counts for the hot keys, and its client most needs to know where to retry.
 	for _, key := range t.Writes {
@@ -175,6 +186,14 @@ func (g *Gate) transact(
 	return result, responseError(result.Response, result.Duplicate)
 }
 
+// isSuperseded reports whether the transaction's client will not learn of the result err. t may be nil.
+func (t *Transaction) isSuperseded(err error) bool {
+	if t == nil || t.Superseded == nil || err == nil {
+		return false
+	}
+	return classify(err).outcome(err) == coord.NotApplied && t.Superseded(err)
+}
+
 // firstKey returns the name by which logs and traces know a transaction: its first key, or its range's prefix.
 // It prefers a key that may be written, because those are the ones for which transactions wait.
 func (t *Transaction) firstKey() string {
@@ -191,7 +210,7 @@ func (t *Transaction) firstKey() string {
 
 // demand returns what a transaction with a number of distinct keys asks of the tenant's limits.
 func (t *Transaction) demand(keys int) limit.Demand {
-	demand := limit.Demand{Operations: max(keys+len(t.Leases)+len(t.Ranges), 1), Bytes: t.Bytes}
+	demand := limit.Demand{Operations: max(keys+len(t.Leases)+len(t.Ranges), t.Operations, 1), Bytes: t.Bytes}
 	if t.Continues {
 		demand.Debt = limit.MaxRequestDebt // The bytes of the earlier attempts must not get this one rejected.
 	}
@@ -236,6 +255,8 @@ type transactionMeter struct {
 	used         keyCount
 	readBytes    int // readBytes is the total size of the values that the function has read.
 	scannedBytes int
+	// lockBytes is what the locks of each changed key cost. It is nil unless a group must pay that to a byte rate.
+	lockBytes map[string]int
 }
 
 // keyCount counts the distinct keys that a run of a transaction's function uses.
@@ -276,6 +297,9 @@ func (m *transactionMeter) execute(
 	req.Run = m.run
 	req.Scanned = m.scanned
 	req.Applied = m.log.begin()
+	if m.lockBytes != nil {
+		req.Applied = m.payingForLocks(req.Applied)
+	}
 	req.Prepaid = m.Bytes
 	memory := limit.Reservation{Account: m.gate.limiter.AccountOf(*pass)}
 	defer memory.Release()
@@ -291,6 +315,17 @@ func (m *transactionMeter) execute(
 		req.LockLate = true // The changes are probably too large, and the function shows that without any lock.
 	}
 	return m.gate.engine().Transactions.Transact(ctx, *req)
+}
+
+// payingForLocks extends applied, which may be nil, so that a group pays for locks from its own share of the rate.
+// The engine charges for them up to the unlock, which follows the response.
+func (m *transactionMeter) payingForLocks(applied func(string, coord.ChangeID)) func(string, coord.ChangeID) {
+	return func(key string, version coord.ChangeID) {
+		m.grant.Fetched(m.lockBytes[key])
+		if applied != nil {
+			applied(key, version)
+		}
+	}
 }
 
 // failure returns the client's error for a transaction that the engine has failed with err.
@@ -351,6 +386,10 @@ func (m *transactionMeter) run(view coord.ReadView) (map[string]coord.Mutation, 
 		before, _ := checkedGet(key)
 		if keyErr != nil {
 			return nil, nil, keyErr
+		}
+		if m.lockBytes != nil && !view.InRound {
+			// The lock writes the old value again. The record and the unlock handle the new one beyond its admission.
+			m.lockBytes[key] = len(before.Value) + 2*len(change.Value)
 		}
 		m.gate.Checker.observe(m.Tenant, key, &before, &change)
 		if m.gate.Checker.growsTooLarge(&before, &change) {

@@ -2,6 +2,7 @@ package limit
 
 import (
 	"errors"
+	"math"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -40,6 +41,18 @@ func (l *Limiter) HasByteRate(id string) bool {
 		l.lookUp(t, id, now)
 	}
 	return t.rated.Load()
+}
+
+// SpareBytes returns how many bytes a tenant can spend now without using the share that its small requests count on.
+func (l *Limiter) SpareBytes(id string) int {
+	t := l.tenant(id, l.now())
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.bytes == nil {
+		return math.MaxInt
+	}
+	t.bytes.refill(time.Now())
+	return int(max(t.bytes.tokens-t.bytes.cushion(), 0))
 }
 
 // CheckByteRate fails with a *Rejection if a tenant has overdrawn its limit of bytes per second. It is for work that

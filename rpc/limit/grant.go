@@ -289,16 +289,6 @@ func (g *Grant) Charge(bytes int) {
 	g.oweBytes(bytes, time.Now())
 }
 
-// TakeRest charges all remaining operations without waiting, for a transaction that replaces them.
-func (g *Grant) TakeRest() {
-	t := g.pass.tenant
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	now := time.Now()
-	g.operations.owe(g.operations.left, now)
-	g.oweBytes(g.bytes.left, now)
-}
-
 // oweBytes charges bytes that the client has sent, unless Admit has done so. The caller holds the tenant's mutex.
 func (g *Grant) oweBytes(bytes int, now time.Time) {
 	if g.bytes.bucket != nil {

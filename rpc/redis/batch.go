@@ -10,12 +10,13 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/panics"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/limit"
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// These constants limit how many operations of one connection run concurrently, in one round. The size of a reply is
+// These constants limit how many operations of one command run concurrently, in one round. The size of a reply is
 // unknown in advance, so rounds start small, and grow while the replies of a round stay within roundBytes.
 const (
 	firstRound = 32
@@ -26,7 +27,8 @@ const (
 // job is a parsed Redis command and the progress of its operations on keys (command.Step), such as MGET's reads.
 type job struct {
 	command.Task
-	// group applies the tenant's limits to all of a command's operations, and is nil if there is only one.
+	writes bool // writes is set if the command may change keys.
+	// group applies the tenant's limits to a command that runs key by key, and is nil for any other.
 	group   *entry.Group
 	started int          // started counts the command's operations that have started.
 	replies []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
@@ -39,14 +41,15 @@ type job struct {
 
 func newJob(t command.Task) job { return job{Task: t, done: len(t.Steps) == 0 && t.Serial == nil} }
 
-// executor runs the parsed commands of one connection, in rounds.
+// executor runs the parsed commands of one connection, in order.
 type executor struct {
 	*session
 	operations *sync.Pool // operations holds *entry.Operation values.
 	round      round
+	sizing     sizing
 }
 
-// round is a set of operations of one connection that run concurrently, each on different keys.
+// round is a set of operations of one command that run concurrently, each on different keys.
 // The connection waits for all operations of a round before starting the next round.
 type round struct {
 	limit int // limit is how many operations of the connection may run concurrently.
@@ -77,12 +80,9 @@ func (r *round) has(key string) bool {
 	return found || (len(r.steps) > 0 && r.steps[len(r.steps)-1].Key == key)
 }
 
-func (r *round) add(s runningStep, otherKeys []string) {
+func (r *round) add(s runningStep) {
 	if n := len(r.steps); n > 0 {
 		r.occupy(r.steps[n-1].Key)
-	}
-	for _, key := range otherKeys {
-		r.occupy(key)
 	}
 	r.steps = append(r.steps, s)
 	r.left.Add(1)
@@ -95,26 +95,11 @@ func (r *round) occupy(key string) {
 	r.keys[key] = struct{}{}
 }
 
-// advance runs the parsed commands in jobs, concurrently where keys differ, until the first command is done. The result
-// is the number of leading commands that are done. Commands on the same key run in the order of arrival.
+// advance runs the first of the parsed commands in jobs, and maybe some that follow it. The result is the number of
+// leading commands that are done.
 func (e *executor) advance(jobs []job) (done int) {
-	if j := &jobs[0]; !j.done && j.Serial != nil {
-		if fault := panics.Try(func() { j.Reply = j.Serial(e) }); fault != nil {
-			j.Reply = e.internalError(fault)
-		}
-		j.done = true
-		e.hold(j, j.Reply.Size())
-	}
-	for !jobs[0].done {
-		e.round.left.Store(1)
-		for i := range jobs {
-			if j := &jobs[i]; !j.done && (j.Serial != nil || !e.startSteps(j)) {
-				break
-			}
-		}
-		e.round.Ended()
-		<-e.round.ended
-		e.finishRound()
+	if !jobs[0].done {
+		e.runFirst(jobs)
 	}
 	for done < len(jobs) && jobs[done].done {
 		done++
@@ -122,51 +107,69 @@ func (e *executor) advance(jobs []job) (done int) {
 	return done
 }
 
-// startSteps starts those operations of command j that can run alongside the operations in flight. The result says
-// whether later commands may start operations too.
-func (e *executor) startSteps(j *job) bool {
-	r := &e.round
-	next := &j.Steps[j.started]
-	otherKeys, alone := next.Conflicts()
+// runFirst ends the first command. No later command takes effect before it.
+func (e *executor) runFirst(jobs []job) {
+	j := &jobs[0]
 	switch {
-	case len(r.steps) >= r.limit, alone && len(r.steps) > 0, slices.ContainsFunc(otherKeys, r.has):
-		return false
-	case r.has(next.Key):
-		return len(j.Steps) == 1
 	case j.Guard != nil && j.Guard() != nil:
 		j.Reply = *j.Guard()
 		j.done = true
-		return true
-	case j.group == nil && len(j.Steps) == 1:
-		e.startNext(j, otherKeys)
-		return !alone
-	case j.group == nil:
-		var failure *entry.Failure
-		j.group, failure = e.admit(j.Steps)
-		if failure != nil {
-			j.Reply = rejection(failure)
-			j.done = true
-			return true
+	case e.halt.stops(j):
+		e.refuseHalted(j)
+	case j.Serial != nil:
+		if fault := panics.Try(func() { j.Reply = j.Serial(e) }); fault != nil {
+			j.Reply = e.internalError(fault)
 		}
-		if fits, err := j.group.Reserve(e.tenant); err != nil {
-			j.Reply = rejection(e.fail(err, false))
-			j.end()
-			return true
-		} else if !fits {
-			j.Task = j.Task.Atomic()
-			return e.startSteps(j)
+		j.done = true
+		e.hold(j, j.Reply.Size())
+	default:
+		if ran := e.runPipelined(jobs); !ran {
+			e.runAlone(j)
 		}
 	}
-	for range j.group.Width() {
-		if len(r.steps) >= r.limit || r.has(j.Steps[j.started].Key) || !e.takeRate(j.group) {
-			break
-		}
-		e.startNext(j, otherKeys)
-		if j.started == len(j.Steps) {
-			return true
-		}
+}
+
+// refuseHalted ends a command that must not overtake a failed one.
+func (e *executor) refuseHalted(j *job) {
+	refusal := e.halt.refusal
+	if refusal.Code == entry.ResourceExhausted {
+		e.gate.Rejections().Add(rejections.Redis, rejections.Reason(refusal.Reason))
 	}
-	return false
+	j.settle(rejection(refusal), true)
+}
+
+// runAlone runs one command on keys to its end.
+func (e *executor) runAlone(j *job) {
+	if len(j.Steps) > 1 {
+		if ran := e.runAtomically(j); ran {
+			return
+		}
+		j.group = e.admit(j)
+	}
+
+	for !j.done {
+		e.round.left.Store(1)
+		e.startSteps(j)
+		e.round.Ended()
+		<-e.round.ended
+		e.finishRound(j)
+	}
+}
+
+// startSteps starts as many of the command's next operations as can run concurrently, and at least one.
+func (e *executor) startSteps(j *job) {
+	if j.group == nil {
+		e.startNext(j)
+		return
+	}
+
+	r := &e.round
+	for range min(j.group.Width(), r.limit, len(j.Steps)-j.started) {
+		if r.has(j.Steps[j.started].Key) || !e.takeRate(j.group) {
+			return
+		}
+		e.startNext(j)
+	}
 }
 
 // takeRate reports whether the tenant's rates let a group's next operation start. It waits for that only if no
@@ -182,10 +185,11 @@ func (e *executor) takeRate(group *entry.Group) bool {
 }
 
 // admit validates the operations of one command, and checks them against the tenant's limits as one request.
-func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
+// If the result is nil, the command has ended with a rejection.
+func (e *executor) admit(j *job) *entry.Group {
 	group := e.gate.NewGroup(e.caller, e.tenant, limit.Whole)
 	readOnly := true
-	for _, s := range steps {
+	for _, s := range j.Steps {
 		r := e.request(s.Key, s.Op.(command.KeyOp))
 		_, reads := s.Op.(*command.Read)
 		group.Add(&r, reads)
@@ -196,9 +200,13 @@ func (e *executor) admit(steps []command.Step) (*entry.Group, *entry.Failure) {
 		err = group.Admit(e.ctx)
 	}
 	if err != nil {
-		return nil, e.fail(err, readOnly)
+		failure := e.fail(err, readOnly)
+		e.halt.note(failure, j.writes, 0)
+		j.Reply = rejection(failure)
+		j.done = true
+		return nil
 	}
-	return group, nil
+	return group
 }
 
 func (e *executor) request(key string, op command.KeyOp) entry.KeyRequest {
@@ -209,18 +217,30 @@ func (e *executor) request(key string, op command.KeyOp) entry.KeyRequest {
 	return r
 }
 
-// startNext starts the next operation of command j, concurrently with the connection's other operations in flight.
-func (e *executor) startNext(j *job, otherKeys []string) {
+// startNext starts the next operation of command j, concurrently with the command's other operations in flight.
+func (e *executor) startNext(j *job) {
 	s := &j.Steps[j.started]
 	j.started++
+	o := e.newOperation()
+	o.Group = j.group
+	e.round.add(runningStep{s, j, o})
+	e.start(o, s.Key, s.Op, j.cost)
+}
+
+// newOperation returns an operation that counts as in flight until executor.release.
+func (e *executor) newOperation() *entry.Operation {
 	o := e.operations.Get().(*entry.Operation)
 	o.Caller = e.caller
 	o.Source = e
 	o.Began = time.Now()
-	o.Group = j.group
-	e.round.add(runningStep{s, j, o}, otherKeys)
 	_ = e.gate.Traffic.Enter(1) // A shutdown waits for the commands that were already accepted.
-	e.start(o, s.Key, s.Op, j.cost)
+	return o
+}
+
+func (e *executor) release(o *entry.Operation) {
+	o.Release()
+	e.operations.Put(o)
+	e.gate.Traffic.Leave(1)
 }
 
 // start begins to execute op without waiting. When o has the result, entry.Gate calls e.round.Ended.
@@ -248,8 +268,8 @@ func (e *executor) start(o *entry.Operation, key string, op command.Op, cost int
 	}
 }
 
-// finishRound passes the results of the concurrent operations that have just ended to their commands.
-func (e *executor) finishRound() {
+// finishRound passes the results of the concurrent operations that have just ended to their command j.
+func (e *executor) finishRound(j *job) {
 	r := &e.round
 	bytes := 0
 	built := 0
@@ -265,30 +285,31 @@ func (e *executor) finishRound() {
 				size = 0
 			}
 		}
-		// The tenant's byte rate limit has counted only the stored value,
-		// so a much larger reply is charged the difference.
-		if more := size - len(s.operation.Read.Value); more > limit.Large {
-			e.gate.Limiter().Charge(e.tenant, more)
+		e.chargeReply(size, len(s.operation.Read.Value))
+		if s.failed() {
+			e.halt.note(s.operation.Failure, j.writes, time.Since(s.operation.Began))
 		}
 		s.deliver(reply)
-		s.job.held += size
 		bytes += size
 	}
-	e.memory.Hold(bytes)
+	e.hold(j, bytes)
+	n := len(r.steps)
+	r.limit = max(min(roundBytes/max(bytes/n, 1), max(r.limit, 2*n), maxRound), 1)
+
 	for _, s := range r.steps {
-		s.operation.Release()
-		e.operations.Put(s.operation)
-		if !s.job.done {
-			s.job.conclude()
-		}
-	}
-	if n := len(r.steps); n > 0 {
-		e.gate.Traffic.Leave(n)
-		r.limit = max(min(roundBytes/max(bytes/n, 1), max(r.limit, 2*n), maxRound), 1)
+		e.release(s.operation)
 	}
 	clear(r.steps)
 	clear(r.keys)
 	r.steps = r.steps[:0]
+	j.conclude()
+}
+
+// chargeReply charges the tenant's byte rate for a reply that is much larger than the bytes which it has counted.
+func (e *executor) chargeReply(size, counted int) {
+	if more := size - counted; more > limit.Large {
+		e.gate.Limiter().Charge(e.tenant, more)
+	}
 }
 
 // conclude sets the command's reply if all of its operations have ended, or one has failed.
@@ -393,10 +414,8 @@ func (e *executor) drop(jobs []job) {
 	bytes := 0
 	for i := range jobs {
 		j := &jobs[i]
-		if !j.done && len(j.Steps) > 0 {
-			if script, ok := j.Steps[0].Op.(*command.Script); ok { // An unfinished script frees its memory in Ended.
-				script.Ended(resp.Reply{}, true)
-			}
+		if script := j.Script(); !j.done && script != nil { // An unfinished script frees its memory in Ended.
+			script.Ended(resp.Reply{}, true)
 		}
 		j.end()
 		bytes += j.held

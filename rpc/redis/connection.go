@@ -163,6 +163,9 @@ func (c *connection) flush() {
 	err := error(nil)
 	for len(jobs) > 0 && err == nil {
 		done := jobs[:c.executor.advance(jobs)]
+		if len(done) == len(jobs) {
+			c.resumeAfterPipeline()
+		}
 		for i := range done {
 			if done[i].Reply.IsRefusal() {
 				c.countRefusal(&done[i].Reply)
@@ -223,11 +226,13 @@ func (c *connection) take(args [][]byte) {
 		x.broken = x.broken || x.open || (cmd != nil && cmd.Name == "watch")
 	case x.open && !cmd.Is(command.Immediate):
 		x.flushes = x.flushes || (t.Serial != nil && cmd.Is(command.Write))
+		x.lists = x.lists || (t.Serial != nil && cmd.Is(command.ReadOnly))
 		t = c.queue(t, size)
 	}
 	// The Reader has already counted the arguments against the memory limit, so only the rest of a large command is
 	// counted here. For EXEC, the rest includes the commands that were queued since MULTI.
 	j := newJob(t)
+	j.writes = cmd != nil && (cmd.Is(command.Write) || cmd.Name == "exec")
 	more := t.Reply.Size() + max(queued-c.transaction.bytes, 0)
 	size += more
 	if size > smallCommand {
@@ -271,7 +276,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		c.count(rejections.InvalidRequest)
 		return command.BadArguments("ERR Command not allowed inside a transaction"), false
 	case overhead > limit.Large && !c.memory.HasRoom(overhead):
-		return reject(limit.ErrNoMemory), false
+		return c.rejectForMemory(cmd), false
 	case cmd.Name == "ping" && c.session.loading():
 		return command.Replied(postponement(entry.Explain(c.session.closed, ""))), true
 	case cmd.Name == "select":
@@ -289,8 +294,10 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		return reject(errNoTenant), false
 	case c.transaction.flushes && len(t.Steps) > 0:
 		return reject(errAfterFlush), false
+	case c.transaction.lists && len(t.Steps) > 0:
+		return reject(errAfterListing), false
 	case t.Memory > limit.Large && !c.memory.HasRoom(t.Memory):
-		return reject(limit.ErrNoMemory), false
+		return c.rejectForMemory(cmd), false
 	case c.session.closed != nil:
 		return command.Replied(postponement(c.session.fail(c.session.closed, !cmd.Is(command.Write)))), false
 	case c.transaction.open && t.Serial != nil && cmd.Is(command.Write): // A flush runs after its block has committed.
@@ -299,4 +306,12 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		}
 	}
 	return t, t.Fault < command.MultiFault && !t.Reply.IsRefusal()
+}
+
+// rejectForMemory returns the reply to a command for which there is no memory now.
+func (c *connection) rejectForMemory(cmd *command.Command) command.Task {
+	c.flush() // The failure must halt only the commands behind this one.
+	failure := c.session.fail(limit.ErrNoMemory, !cmd.Is(command.Write))
+	c.session.halt.note(failure, cmd.Is(command.Write), 0)
+	return command.Replied(rejection(failure))
 }

@@ -7,13 +7,14 @@
 // Gate.StartWrite, and connection.flush sends the reply. Likewise, GET is a command.Read, and INCR is a
 // command.Update, which is atomic.
 //
-// The commands that a client has sent together form a batch, which runs in rounds. Commands on different
-// keys share a round, and commands on the same key run in order. The replies are written in order,
-// before more commands are parsed. So a slow client delays no other client.
+// The commands that a client has sent together form a batch, and take effect in order. Consecutive commands share a
+// transaction, a bundle. If that fails without effect, they run one by one. A write that may still take effect halts
+// the writes behind it. The replies are written in order, before more commands are parsed. So a slow client delays no
+// other client.
 //
-// A MULTI block, or a command that moves data between keys, runs as one atomic operation on a single key,
-// or else as a transaction. Every other command with several keys is an entry.Group, which is validated and
-// admitted as a whole, but runs key by key.
+// A MULTI block, a script, or a command with several keys runs as one atomic operation on a single key, or else as
+// a transaction. WATCH, and a command.Task that is Divisible and too large for a transaction, is an entry.Group,
+// which is validated and admitted as a whole, but runs key by key.
 //
 // The command "go test ./rpc/redis ./ops/test/protocols/parity" tests this package.
 package redis

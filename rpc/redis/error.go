@@ -11,6 +11,8 @@ var (
 	errNoTenant   = check.Invalid("the last AUTH has failed, want one that succeeds before commands on keys")
 	errAfterFlush = check.Invalid(
 		"FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them")
+	errAfterListing = check.Invalid(
+		"KEYS, SCAN, DBSIZE and RANDOMKEY run after their MULTI block, want no command on keys behind them")
 )
 
 // rejection returns the reply to a failed command. The error code never makes a client retry, because a client

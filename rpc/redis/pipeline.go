@@ -29,6 +29,10 @@ type pipelines struct {
 
 // fill waits for more input, and notes whether that input begins a pipeline.
 func (c *connection) fill() error {
+	if !c.in.Buffered() {
+		defer c.session.halt.expire()
+	}
+
 	complete := c.inputIsComplete()
 	began := time.Now()
 	c.pipelines.waitingSince.Store(began.UnixNano())

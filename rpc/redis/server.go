@@ -114,7 +114,9 @@ func (s *Server) accept(conn *admission.Conn) {
 		gate: s.opts.Gate, censuses: &s.censuses, peer: conn.RemoteAddr(), memory: c.memory, tenant: defaultTenant,
 	}
 	c.pipelines.between = true
-	c.executor = executor{c.session, &s.operations, round{limit: firstRound, ended: make(chan struct{}, 1)}}
+	c.executor = executor{
+		session: c.session, operations: &s.operations, round: round{limit: firstRound, ended: make(chan struct{}, 1)},
+	}
 	if s.opts.Secure != nil {
 		c.conn = s.opts.Secure(conn)
 	}

@@ -27,6 +27,7 @@ type session struct {
 	// closed is the reason why the coordinator takes no commands, such as a shutdown, or nil. The reason is not cleared
 	// in the middle of a pipeline, because clients repeat a whole pipeline whose first command was rejected.
 	closed error
+	halt   halt
 	debt   int // debt is how many bytes a listing may overdraw, and is 0 unless a running script lists keys.
 }
 
@@ -69,10 +70,13 @@ func (s *session) serveCall(call *entry.Call, timeout time.Duration, handle func
 		}
 		return handle(ctx)
 	})
-	if failure != nil {
-		return new(rejection(failure))
+	if failure == nil {
+		return nil
 	}
-	return nil
+	if call.Method == entry.FlushKeys {
+		s.halt.note(failure, true, 0)
+	}
+	return new(rejection(failure))
 }
 
 // MayWrite implements scripts.Session.

@@ -39,6 +39,7 @@ type transaction struct {
 	open    bool      // open is set after MULTI.
 	broken  bool      // broken is set if a command was rejected, so that EXEC must fail.
 	flushes bool      // flushes is set if the MULTI block contains FLUSHDB or FLUSHALL.
+	lists   bool      // lists is set if the MULTI block contains a listing, such as KEYS.
 	before  selection // The database selected at MULTI is saved, so that a SELECT in a failed block can be undone.
 	bytes   int       // bytes is how much of the client's memory limit the transaction uses.
 	tasks   []command.Task
@@ -131,7 +132,7 @@ func parseWatch(c *connection, args [][]byte) command.Task {
 		c.transaction.watched[string(key)] = nil
 	}
 	seen := c.transaction.watched
-	read := command.Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
+	read := command.Task{Observes: true, Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for _, argument := range args[1:] {
 		key := string(argument)
 		read.Steps = append(read.Steps, command.Step{Key: key,
@@ -225,6 +226,7 @@ func (c *connection) execSerially(t command.Task, x *transaction, after selectio
 	jobs := []job{newJob(t)}
 	tasks := x.tasks
 	jobs[0].cost = x.bytes
+	jobs[0].writes = true
 	defer c.executor.drop(jobs)
 	c.executor.advance(jobs)
 	replies := jobs[0].Reply.Elements()

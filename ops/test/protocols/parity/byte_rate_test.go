@@ -74,8 +74,9 @@ func TestConcurrentRequestsStayNearTheByteRate(t *testing.T) {
 				},
 			} {
 				s.gate.Limiter().Forget()
-				if got := s.weigh(send); got.charged < largeBytes || got.charged > slots*largeBytes+1<<10 {
-					t.Errorf("%s %s: %+v, want 1 to %d values", command, form, got, slots)
+				const most = slots + 2 // The first two commands of a pipeline also pay for their locks.
+				if got := s.weigh(send); got.charged < largeBytes || got.charged > most*largeBytes+1<<10 {
+					t.Errorf("%s %s: %+v, want 1 to %d values", command, form, got, most)
 				}
 			}
 		}
@@ -83,7 +84,7 @@ func TestConcurrentRequestsStayNearTheByteRate(t *testing.T) {
 		c := connectRedis(s.site, "").(*redisClient)
 		s.gate.Limiter().Forget()
 		got := s.weigh(func() {
-			c.expectReply(append([]string{"EXISTS"}, slices.Repeat(keys, 16)...), "RATE_LIMIT_EXCEEDED")
+			c.expectReply(append([]string{"EXISTS"}, slices.Repeat(keys, 32)...), "RATE_LIMIT_EXCEEDED")
 		})
 		if got.charged > coord.MaxCollectedBytes+(slots+1)*largeBytes {
 			t.Errorf("one request with many keys: %+v", got)

@@ -182,6 +182,7 @@ func (c *redisClient) requests() (all []request) {
 			scope:   ofSession,
 			stores:  strings.Contains(example, "VALUE"),
 			several: strings.Contains(example, "..."),
+			atomic:  true,
 		}
 		if strings.Contains(example, "KEY") ||
 			(!strings.HasPrefix(name, "eval") && (writes || slices.Contains(flags, "readonly"))) {

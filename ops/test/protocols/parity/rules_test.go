@@ -71,8 +71,8 @@ var rules = []struct {
 			results := r.send(keys, newValue)
 			t.Heal()
 			t.Converge()
-			if changed := t.changed(keys); len(changed) == 0 || len(changed) == len(keys) {
-				t.t.Errorf("%s has changed %d of %d keys, want a part", r.name, len(changed), len(keys))
+			if changed := t.changed(keys); (len(changed) == 0) != r.atomic || len(changed) == len(keys) {
+				t.t.Errorf("%s has changed %d of %d keys; atomic: %t", r.name, len(changed), len(keys), r.atomic)
 			}
 			t.checkOutcomes(r, keys, results)
 		}

@@ -82,7 +82,7 @@ func TestScriptIsATransactionOnlyIfItMustBe(t *testing.T) {
 					{"MULTI"}, {"INCR", "a"}, eval("redis.call('get', 'a') return redis.call('incr', 'b')"), {"EXEC"},
 				}, "[9 2]", 1,
 			},
-			{[][]string{{"MGET", "a", "b"}}, "[9 2]", 0},
+			{[][]string{{"MGET", "a", "b"}}, "[9 2]", 1},
 		} {
 			before := s.transactions()
 			replies := c.pipeline(example.commands...)

@@ -86,6 +86,7 @@ type request struct {
 	writes  bool // it can change keys
 	stores  bool // it can store the value that send gets
 	several bool // it uses all keys that send gets, and not only the first
+	atomic  bool // it changes all of several keys, or none
 	// send returns what the response says about each key, or one result for all.
 	send func(keys []string, value string) []result
 }

@@ -166,6 +166,7 @@ func TestValuesOfTransactionsCountAsMemory(t *testing.T) {
 		must.Succeed(t, other.Grow(1<<20))
 		c.expect("RENAME a b -> ERR OVERLOADED")
 		other.Release()
+		time.Sleep(time.Second)
 		c.expect("RENAME a b -> OK")
 	})
 }

@@ -154,7 +154,7 @@ func parseMSetEX(env Env, args [][]byte) Task {
 	return allOrNone(assignEach(env, args[2:2+2*n], life), conditionOf(env, options[1]))
 }
 
-// assignEach returns a command that writes each pair of key and value with a separate operation, as MSET does.
+// assignEach returns a command that writes each pair of key and value, as MSET does.
 func assignEach(env Env, pairs [][]byte, life entry.Expiry) Task {
 	t := Task{Join: func([]resp.Reply) resp.Reply { return resp.OK() }}
 	for pair := range slices.Chunk(pairs, 2) {

@@ -11,10 +11,10 @@ import (
 
 func keyCommands() []Command {
 	return []Command{
-		allKeys().writes("del", -2, parseDelete).Except(keyByKey),
-		allKeys().writes("unlink", -2, parseDelete).Except(keyByKey),
-		allKeys().reads("exists", -2, parseExists).Except(keyByKey),
-		allKeys().reads("touch", -2, parseExists).Except(keyByKey),
+		allKeys().writes("del", -2, parseDelete).Except(divisible),
+		allKeys().writes("unlink", -2, parseDelete).Except(divisible),
+		allKeys().reads("exists", -2, parseExists).Except(divisible),
+		allKeys().reads("touch", -2, parseExists).Except(divisible),
 		oneKey().reads("type", 2, inspecting(typeOf)),
 		twoKeys().writes("rename", 3, parseRename),
 		twoKeys().writes("renamenx", 3, parseRename),
@@ -28,7 +28,7 @@ func inspecting(run Func) Parser {
 	return keyOnly(&Read{Run: run, Other: PreserveOther})
 }
 
-// each applies op to each of the keys, as separate operations.
+// each applies op to each of the keys.
 func each(keys [][]byte, op Op) []Step {
 	steps := make([]Step, len(keys))
 	for i, key := range keys {
@@ -54,12 +54,13 @@ func remove(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 
 // parseDelete is the parser of DEL and UNLINK.
 func parseDelete(_ Env, args [][]byte) Task {
-	return Task{Join: sum, Steps: each(args[1:], &Update{Run: remove, Other: PreserveOther, Deletes: true})}
+	steps := each(args[1:], &Update{Run: remove, Other: PreserveOther, Deletes: true})
+	return Task{Steps: steps, Join: sum, Divisible: true}
 }
 
 // parseExists is the parser of EXISTS and TOUCH.
 func parseExists(_ Env, args [][]byte) Task {
-	return Task{Join: sum, Steps: each(args[1:], &Read{Other: PreserveOther,
+	return Task{Join: sum, Divisible: true, Steps: each(args[1:], &Read{Other: PreserveOther,
 		Run: func(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) {
 			return Keep(resp.Boolean(found.Exists))
 		}})}

@@ -35,12 +35,12 @@ type Keyspace interface {
 
 func keyspaceCommands() []Command {
 	const (
-		listing  = "It is no snapshot. In a `MULTI` block it runs after the other commands."
+		last     = "In a `MULTI` block it runs after the other commands, so no command on keys may follow it."
+		listing  = "It is no snapshot. " + last
 		walking  = listing + " It reads all keys, and fails after 2 minutes."
 		scripted = " A script that calls it cannot create keys or be part of a block."
 		flushing = "It deletes the tenant's keys one by one, also with `ASYNC`, and fails after 2 minutes; " +
-			"repeat it then. " +
-			"In a `MULTI` block it runs after the other commands, so no command on keys may follow it."
+			"repeat it then. " + last
 	)
 	return []Command{
 		New("scan", -2, ReadOnly, parseScan).

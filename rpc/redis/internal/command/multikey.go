@@ -61,6 +61,9 @@ func (m *MultiKey) SingleKey(readOnly bool, run Func) Op {
 // Declare adds to m the keys that the parsed command t reads and writes, and the size of the values that t sends.
 func (m *MultiKey) Declare(t *Task) {
 	for _, s := range t.Steps {
+		if script, ok := s.Op.(*Script); ok {
+			s.Op = script.Op
+		}
 		switch op := s.Op.(type) {
 		case *MultiKey:
 			m.Reads = append(m.Reads, op.Reads...)
@@ -74,13 +77,6 @@ func (m *MultiKey) Declare(t *Task) {
 			m.Bytes = m.Bytes + len(r.Value) + r.OtherBytes
 		}
 	}
-}
-
-// Atomic returns a command that does the same as t in one transaction.
-func (t Task) Atomic() Task {
-	m := &MultiKey{Run: t.RunOn}
-	m.Declare(&t)
-	return OnKey(t.Steps[0].Key, m)
 }
 
 // RunOn runs the command on the working copy of a MULTI block or script, which must already list the command's keys
@@ -108,6 +104,8 @@ func (s Step) runOn(keys *Draft) resp.Reply {
 		run = op.InDraft
 	case *Update:
 		run = op.InDraft
+	case *Script:
+		s.Op = op.Op // A script has its own working copy, and its own limits.
 	}
 	if run != nil {
 		return run(keys)

@@ -10,15 +10,15 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// keyByKey is the note in the documentation of commands such as MGET, which run a separate operation for each key.
-const keyByKey = "Outside `MULTI` and scripts, it runs key by key, and is not atomic."
+// divisible is the note in the documentation of the commands that are Task.Divisible, such as MGET.
+const divisible = "Beyond 1,000 keys, or 32 MiB of their values, it runs key by key, and is not atomic."
 
 func stringCommands() []Command {
 	const digests = "There is no `IFDEQ` or `IFDNE`."
 	pairs := Keys{First: 1, Last: -1, Paired: true}
 	return []Command{
 		oneKey().reads("get", 2, keyOnly(&Read{Run: get})),
-		allKeys().reads("mget", -2, parseMGet).Except(keyByKey),
+		allKeys().reads("mget", -2, parseMGet).Except(divisible),
 		oneKey().writes("getex", -2, parseGetEX),
 		oneKey().writes("getdel", 2, keyOnly(&Update{Run: getDel, SkipQuota: true})),
 		oneKey().writes("delex", -2, parseDelEX).Except(digests),
@@ -30,7 +30,7 @@ func stringCommands() []Command {
 		oneKey().writes("setex", 4, settingWith("setex", "EX")),
 		oneKey().writes("psetex", 4, settingWith("psetex", "PX")),
 		oneKey().writes("getset", 3, parseGetSet),
-		pairs.writes("mset", -3, parseMSet).Except(keyByKey),
+		pairs.writes("mset", -3, parseMSet).Except("It may name 1,000 keys, and store 8 MiB."),
 		pairs.writes("msetnx", -3, parseMSetNX),
 		Keys{Count: 1, Paired: true}.writes("msetex", -4, parseMSetEX),
 
@@ -64,7 +64,8 @@ func get(found *coord.State, _ time.Time) (coord.Mutation, resp.Reply) { return 
 
 func parseMGet(_ Env, args [][]byte) Task {
 	steps := each(args[1:], &Read{Run: get, Other: PreserveOther})
-	return Task{Steps: steps, Join: func(replies []resp.Reply) resp.Reply { return resp.Array(replies...) }}
+	join := func(replies []resp.Reply) resp.Reply { return resp.Array(replies...) }
+	return Task{Steps: steps, Join: join, Divisible: true}
 }
 
 func parseGetEX(_ Env, args [][]byte) Task {

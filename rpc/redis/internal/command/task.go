@@ -16,8 +16,12 @@ type Task struct {
 	Steps []Step
 	// Join combines the replies of the operations in Steps. Join may be nil if there is only one operation.
 	Join func(replies []resp.Reply) resp.Reply
-	// Guard, if set, is called after the earlier commands on the same keys have ended. If Guard
-	// returns a reply, the command does not run.
+	// Divisible lets the Steps run key by key if they are too large for a transaction. Caches delete and fetch
+	// any number of keys with one command.
+	Divisible bool
+	// Observes is set if the Steps remember the stored state of their keys, and so cannot be a part of a transaction.
+	Observes bool
+	// Guard, if set, is called after the earlier commands have ended. If it returns a reply, the command does not run.
 	Guard func() *resp.Reply
 	// Serial runs a command that lists or flushes keys, after the connection's earlier commands have ended. Scripts may
 	// call no such command except KEYS and SCAN.
@@ -44,16 +48,23 @@ type Step struct {
 	Op  Op
 }
 
-// Conflicts returns the keys, besides s.Key, on which no other command of the connection may run at the same time.
-// If alone is set, no other command may run at all.
-func (s *Step) Conflicts() (keys []string, alone bool) {
-	switch op := s.Op.(type) {
-	case *MultiKey:
-		return op.Keys(), false
-	case *Script:
-		return op.Keys, op.Alone
+// Script returns the command's operation if that is a *Script, and otherwise nil.
+func (t *Task) Script() *Script {
+	if len(t.Steps) == 0 {
+		return nil
 	}
-	return nil, false
+	script, _ := t.Steps[0].Op.(*Script)
+	return script
+}
+
+// Composable reports whether the command can run in a transaction, by MultiKey.Declare and RunOn.
+// The connection's earlier commands must be composable, or have ended.
+func (t *Task) Composable() bool {
+	if len(t.Steps) == 0 || t.Observes || (t.Guard != nil && t.Guard() != nil) {
+		return false
+	}
+	script := t.Script()
+	return script == nil || script.Unfinished != nil
 }
 
 // BadArguments returns the result of parsing an invalid command: a Task that only replies with an error.
@@ -217,12 +228,12 @@ func (*Transaction) Reply(o *entry.Operation) resp.Reply { return o.Response.(re
 
 // Script is one attempt to run a Lua script or a MULTI block, whose keys and cost are known only at run time.
 type Script struct {
-	Op             // Op executes the script or MULTI block once, as a *Read, *Update or *Transaction.
-	Keys  []string // Keys are the keys that the script may touch. The connection's commands on these keys run in order.
-	Alone bool     // Alone is set if no other command of the connection may run at the same time.
-	Cost  int      // Cost is the CPU work that the request's size does not reveal, as a number of bytes handled.
+	Op       // Op executes the script or MULTI block once, as a *Read, *Update or *Transaction.
+	Cost int // Cost is the CPU work that the request's size does not reveal, as a number of bytes handled.
 	// Divisible is set for a MULTI block without Lua scripts, which a client could send as a pipeline instead.
 	Divisible bool
+	// Unfinished is set if Op is a KeyOp. It reports whether a reply of Op only says that the script must run again.
+	Unfinished func(resp.Reply) bool
 	// Ended is called when Op has run or failed. Ended returns the operation that runs the script again, or nil if
 	// reply is final.
 	Ended func(reply resp.Reply, failed bool) *Step

@@ -56,8 +56,11 @@ var ErrNoMemory = errors.New("too many bytes of commands are in memory")
 // NewReader returns a Reader whose large buffers count against the limit in memory, until Close.
 func NewReader(from io.Reader, memory Memory) *Reader { return &Reader{from: from, memory: memory} }
 
+// Buffered reports whether a part of the next command has been read.
+func (r *Reader) Buffered() bool { return r.start < len(r.buf) }
+
 // Pending reports whether a part of the next command has arrived, or may be waiting because the buffer is full.
-func (r *Reader) Pending() bool { return r.start < len(r.buf) || len(r.buf) == cap(r.buf) }
+func (r *Reader) Pending() bool { return r.Buffered() || len(r.buf) == cap(r.buf) }
 
 // Next returns the next command. If more is true, the command is incomplete, and the caller must call Fill.
 // The arguments are valid until the next Fill.

@@ -48,9 +48,6 @@ type Request struct {
 
 	// block runs the script or the whole MULTI block, and lists the keys known before the first run.
 	block *command.MultiKey
-	// alone is set if a script calls KEYS or SCAN, or touches keys that are not in its KEYS array. No other command of
-	// the connection may then run at the same time.
-	alone bool
 	// admitted is set once the tenant's limits have let the request in, so that a rerun is no new request.
 	admitted bool
 	cheap    bool // cheap is set while the request has one script, which has never needed more than cheapBudget allows.
@@ -89,7 +86,6 @@ func (r *Request) add(c *call, now time.Time) *command.MultiKey {
 		}
 	}
 	r.cheap = len(r.calls) == 1 && !c.script.Costly.Load()
-	r.alone = r.alone || slices.ContainsFunc(first.Keys(), r.names.lacks)
 	first.Bytes = c.bytes
 	first.Run = func(keys *command.Draft) resp.Reply { return r.run.script(c, keys) }
 	return &first
@@ -153,7 +149,7 @@ func (r *Request) onKey(key string) *command.Script {
 		}
 		return changes[key], reply
 	})
-	return &command.Script{Op: op, Keys: r.names.besides(key), Alone: r.alone, Cost: r.cost(),
+	return &command.Script{Op: op, Cost: r.cost(), Unfinished: isUnfinished,
 		Ended: func(reply resp.Reply, failed bool) *command.Step {
 			if !failed && isUnfinished(reply) {
 				r.admitted = true
@@ -213,7 +209,6 @@ func (r *Request) transaction() command.Step {
 	r.budget = &t.Budget
 	t.Expected = func(key string) bool { return !r.names.lacks(key) }
 	if r.run != nil {
-		r.alone = r.alone || slices.ContainsFunc(r.run.missing, r.names.lacks)
 		// Only keys in the script's KEYS array are declared to the transaction.
 		// Others count against coord.MaxUndeclaredKeys.
 		t.Reads = slices.Concat(t.Reads, slices.DeleteFunc(r.run.missing, r.names.lacks))
@@ -223,29 +218,18 @@ func (r *Request) transaction() command.Step {
 			}
 		}
 	}
-	alone := r.alone || r.long
-	keys := slices.Concat(t.Writes, t.Reads, r.names.stored)
-	s := command.Step{Op: &command.Script{
-		Op: t, Keys: keys, Alone: alone, Cost: r.cost(), Divisible: len(r.calls) == 0,
+	return command.Step{Op: &command.Script{
+		Op: t, Cost: r.cost(), Divisible: len(r.calls) == 0,
 		Ended: func(reply resp.Reply, failed bool) *command.Step {
 			if failed || !isUnfinished(reply) {
 				r.end(failed)
 				return nil
 			}
-			if alone {
-				// The script's KEYS or SCAN is fetched only once earlier commands have ended,
-				// so that their keys are listed.
-				r.space.Continue(func() { r.calls[0].listings.err = r.fetchListing() })
-			}
-			r.alone = true
+			r.space.Continue(func() { r.calls[0].listings.err = r.fetchListing() })
 			r.admitted = true
 			return new(r.transaction())
 		},
 	}}
-	if len(keys) > 0 {
-		s.Key = keys[0]
-	}
-	return s
 }
 
 // transact implements coord.TransactionFunc.

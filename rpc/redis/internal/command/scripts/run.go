@@ -45,14 +45,6 @@ func (n *names) lacks(key string) bool {
 	return !found
 }
 
-// besides returns all names in the scripts' KEYS arrays, or nil if key is the only name.
-func (n *names) besides(key string) []string {
-	if len(n.stored) == 1 && n.stored[0] == key {
-		return nil
-	}
-	return n.stored
-}
-
 // run is one attempt to execute a script or a whole MULTI block.
 type run struct {
 	names   *names
