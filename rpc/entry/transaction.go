@@ -154,13 +154,11 @@ func (g *Gate) transact(
 
 	meter := transactionMeter{Transaction: t, gate: g, grant: grant, declared: demand.Operations}
 	meter.used = keyCount{declared: keys, seen: make([]bool, len(keys))}
-	if group != nil && g.limiter.HasByteRate(t.Tenant) {
-		meter.lockBytes = map[string]int{}
-	}
 	result, engineErr := meter.execute(ctx, &req, &pass)
 	if group != nil {
 		// A group pays for the values from its own share, or it would get the tenant's other requests rejected.
-		grant.Fetched(meter.readBytes)
+		grant.Fetched(meter.readBytes + meter.lockedBytes)
+		grant.Prepay(2 * meter.storedBytes) // After the response, the keys are unlocked, and the record is read.
 	}
 
 	// A failed transaction also counts for the hot keys, and its client most needs to know where to retry.
@@ -255,8 +253,8 @@ type transactionMeter struct {
 	used         keyCount
 	readBytes    int // readBytes is the total size of the values that the function has read.
 	scannedBytes int
-	// lockBytes is what the locks of each changed key cost. It is nil unless a group must pay that to a byte rate.
-	lockBytes map[string]int
+	// With locks, lockedBytes and storedBytes are the total sizes of the changed keys' old and new values.
+	lockedBytes, storedBytes int
 }
 
 // keyCount counts the distinct keys that a run of a transaction's function uses.
@@ -297,9 +295,6 @@ func (m *transactionMeter) execute(
 	req.Run = m.run
 	req.Scanned = m.scanned
 	req.Applied = m.log.begin()
-	if m.lockBytes != nil {
-		req.Applied = m.payingForLocks(req.Applied)
-	}
 	req.Prepaid = m.Bytes
 	memory := limit.Reservation{Account: m.gate.limiter.AccountOf(*pass)}
 	defer memory.Release()
@@ -315,17 +310,6 @@ func (m *transactionMeter) execute(
 		req.LockLate = true // The changes are probably too large, and the function shows that without any lock.
 	}
 	return m.gate.engine().Transactions.Transact(ctx, *req)
-}
-
-// payingForLocks extends applied, which may be nil, so that a group pays for locks from its own share of the rate.
-// The engine charges for them up to the unlock, which follows the response.
-func (m *transactionMeter) payingForLocks(applied func(string, coord.ChangeID)) func(string, coord.ChangeID) {
-	return func(key string, version coord.ChangeID) {
-		m.grant.Fetched(m.lockBytes[key])
-		if applied != nil {
-			applied(key, version)
-		}
-	}
 }
 
 // failure returns the client's error for a transaction that the engine has failed with err.
@@ -353,6 +337,8 @@ func (m *transactionMeter) scanned(names, bytes int) error {
 func (m *transactionMeter) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
 	m.used.reset()
 	m.readBytes = 0
+	m.lockedBytes = 0
+	m.storedBytes = 0
 	m.ran = true
 
 	// The function may use undeclared keys, which were not checked with the request. Get cannot fail, so it shows
@@ -387,9 +373,9 @@ func (m *transactionMeter) run(view coord.ReadView) (map[string]coord.Mutation, 
 		if keyErr != nil {
 			return nil, nil, keyErr
 		}
-		if m.lockBytes != nil && !view.InRound {
-			// The lock writes the old value again. The record and the unlock handle the new one beyond its admission.
-			m.lockBytes[key] = len(before.Value) + 2*len(change.Value)
+		if !view.InRound {
+			m.lockedBytes += len(before.Value)
+			m.storedBytes += len(change.Value)
 		}
 		m.gate.Checker.observe(m.Tenant, key, &before, &change)
 		if m.gate.Checker.growsTooLarge(&before, &change) {

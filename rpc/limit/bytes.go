@@ -27,7 +27,8 @@ func (l *Limiter) Charge(id string, bytes int) {
 			// The tenant's limits were unknown when the request was admitted, but may be cached by now.
 			l.lookUp(t, id, now)
 		}
-		l.spendBytes(t, bytes, time.Now())
+		at := time.Now()
+		l.spendBytes(t, t.credit.use(bytes, at), at)
 	}
 }
 

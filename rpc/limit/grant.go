@@ -311,6 +311,43 @@ func (g *Grant) Fetched(bytes int) {
 	g.bytes.owe(bytes, now)
 }
 
+// creditLife is for how long Limiter.Charge accepts what Prepay has paid.
+const creditLife = 5 * time.Second
+
+// Prepay is like Fetched for bytes that Limiter.Charge is about to count.
+func (g *Grant) Prepay(bytes int) {
+	if g.bytes.bucket == nil {
+		return
+	}
+	t := g.pass.tenant
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	g.bytes.owe(bytes, now)
+	g.limiter.charged.Add(uint64(bytes))
+	t.credit = credit{bytes: t.credit.left(now) + bytes, ends: now.Add(creditLife)}
+}
+
+// credit is what a tenant's large requests have paid in advance.
+type credit struct {
+	bytes int
+	ends  time.Time
+}
+
+func (c *credit) left(now time.Time) int {
+	if now.After(c.ends) {
+		return 0
+	}
+	return c.bytes
+}
+
+// use pays for as many bytes as it can, and returns the rest.
+func (c *credit) use(bytes int, now time.Time) int {
+	paid := min(bytes, c.left(now))
+	c.bytes -= paid
+	return bytes - paid
+}
+
 // BeginDeletion is for a transaction that deletes a range. The size of the values is unknown until they have been
 // charged, and must not put the tenant's other requests in debt. So EndDeletion moves that cost to the loan, and
 // BeginDeletion fails with a *Rejection while the loan is too large.

@@ -156,6 +156,7 @@ type tenant struct {
 	renewals  *bucket // renewals limits the rate of lease renewals, and is nil before the first one.
 	names     int     // names counts the scanned names that do not add up to an operation yet.
 	quota     quota
+	credit    credit
 }
 
 func newTenant() *tenant {
