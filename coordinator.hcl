@@ -133,9 +133,8 @@ metadata "postgres" {
 # The store for idempotency keys: "cluster" or "redis", which coordinators
 # can share, or "badger", for a single coordinator. Exactly one block is required,
 # except with -dev, which uses "badger". A request takes effect at most once only while
-# this store keeps its records. A failover or restart of Redis may lose the latest ones.
-# The coordinator then logs "lost idempotency records". ops/docs/operations/stores.md
-# lists the arrangements that lose none.
+# this store keeps its records. So Redis must have these settings, and permit INFO and CONFIG GET:
+#   redis-server --appendonly yes --appendfsync always --maxmemory-policy noeviction
 idempotency "redis" {
   # HOST:PORT, or host and port separately. Environment: REDIS_HOST, REDIS_PORT.
   address = "localhost:6379"
@@ -159,10 +158,14 @@ idempotency "redis" {
   # password_file = "/etc/pairdb/redis.password"
 
   # Number of Redis replicas that must store a record before it counts, 0 to 16.
-  # Unless it is the number of all replicas, a failover may lose records, and the
-  # coordinator warns. While fewer replicas respond, requests with an idempotency
-  # key are rejected. Not for clusters.
+  # It must be the number of all replicas, or a failover could lose records. While
+  # fewer respond, requests with an idempotency key are rejected. Not for clusters.
   wait_replicas = 0
+
+  # Whether to use a Redis that can forget a record, or whose settings cannot be read.
+  # A retry can then take effect twice. With false, such a Redis is refused, and
+  # requests with an idempotency key are rejected.
+  may_lose_records = false
 
   # Database number, 0 to 1048576.
   db = 0
@@ -408,6 +411,7 @@ metrics {
   # HOST:PORT. Port 0 picks a free port. Flag: -ops-listen. On a non-loopback address,
   # health and metrics are public. The console and profiles need a
   # token, so without authentication they are not available there.
+  # With auth, the series that name a tenant need a token with the role monitor.
   listen = "127.0.0.1:9090"
 
   path = "/metrics"

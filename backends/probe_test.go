@@ -55,7 +55,7 @@ func expectWrite(t *testing.T, state string, write func(context.Context) error, 
 func TestProbeOfRedis(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
-	store, err := redis.Open(redis.Options{Addresses: []string{server.Addr()}})
+	store, err := redis.Open(redis.Options{Addresses: []string{server.Addr()}, MayLoseRecords: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -13,87 +14,126 @@ import (
 )
 
 const (
-	checkEvery = time.Minute
-	// checkAgain is the pause after a failed attempt to read the Redis server's settings.
-	checkAgain   = 5 * time.Second
+	// checkEvery is the pause between two checks of the server's settings. Each new connection is checked too.
+	checkEvery = time.Second
+	// warnEvery replaces checkEvery under Options.MayLoseRecords, where the checks only lead to warnings.
+	warnEvery    = time.Minute
 	checkTimeout = 5 * time.Second
 )
 
-// Check returns a sentence for each server setting that may lose records or cannot be read, in a fixed order.
-// In a cluster, Check asks all primaries, and fails if any primary does not respond.
-func (s *Store) Check(ctx context.Context) ([]string, error) {
-	var mu sync.Mutex
-	var all []string
-	err := s.client.inspect(ctx, func(server settings) {
-		risks := s.risks(parseInfo(server.info), server.appendFsync)
-		mu.Lock()
-		defer mu.Unlock()
-		for _, risk := range risks {
-			if server.address != "" {
-				risk = server.address + ": " + risk
-			}
-			all = append(all, "Redis "+risk)
-		}
-	})
-	if err != nil {
-		return nil, s.unavailable("check settings", err)
-	}
-	slices.Sort(all)
-	return all, nil
+// refusedError is why a server must not keep the records.
+type refusedError struct{ losses []string }
+
+func (e *refusedError) Error() string {
+	return "the server can lose records, so that a retry takes effect twice: " + strings.Join(e.losses, "; ") +
+		`. Change that, use idempotency "cluster", or accept it with may_lose_records`
 }
 
-// risks describes how a server may lose records, given the server's INFO and appendfsync setting.
-func (s *Store) risks(info map[string]string, fsync string) []string {
-	var risks []string
-	add := func(format string, args ...any) { risks = append(risks, fmt.Sprintf(format, args...)) }
-	if info["role"] == "slave" {
-		add("is a replica: it rejects idempotent requests; give the primary's address, " +
-			"or the Sentinels' and the primary's name")
+// admit fails with a *refusedError if a server can forget a record that it has confirmed, unless that is accepted.
+func (o *Options) admit(server settings) error {
+	if losses := o.losses(server); len(losses) > 0 && !o.MayLoseRecords {
+		return &refusedError{losses}
 	}
-	if info["cluster_enabled"] == "1" && !s.opts.cluster() {
+	return nil
+}
+
+// losses describes each way in which a server can forget a confirmed record. What cannot be read counts as one.
+func (o *Options) losses(server settings) (found []string) {
+	info := server.info
+	if _, sentinel := info["sentinel_masters"]; sentinel || info["role"] == "slave" {
+		return nil // Neither confirms a record. A replica is judged once it has been promoted.
+	}
+	add := func(format string, args ...any) { found = append(found, server.name()+fmt.Sprintf(format, args...)) }
+
+	for _, field := range []string{"maxmemory_policy", "connected_slaves"} {
+		if _, ok := info[field]; !ok {
+			add("does not report %s, so its user needs the command INFO", field)
+		}
+	}
+	if policy, ok := info["maxmemory_policy"]; ok && policy != "noeviction" {
+		add("has maxmemory-policy %s, want noeviction", policy)
+	}
+
+	// INFO would not do, because it reports appendonly as off while the server loads its file.
+	for _, safe := range [][2]string{{"appendonly", "yes"}, {"appendfsync", "always"}} {
+		if value, ok := server.config[safe[0]]; !ok {
+			add("does not report %s, so its user needs the command CONFIG GET", safe[0])
+		} else if value != safe[1] {
+			add("has %s %s, want %s", safe[0], value, safe[1])
+		}
+	}
+	if server.config["no-appendfsync-on-rewrite"] == "yes" {
+		add("has no-appendfsync-on-rewrite yes, want no")
+	}
+
+	// A failover can promote a replica that lacks a record, even with min-replicas-to-write.
+	switch replicas, _ := strconv.Atoi(info["connected_slaves"]); {
+	case replicas > 0 && o.cluster():
+		add("has %d replicas, for which a Redis Cluster cannot wait", replicas)
+	case replicas > o.WaitReplicas:
+		add("has %d replicas, and writes wait for %d, want wait_replicas = %[1]d", replicas, o.WaitReplicas)
+	}
+	return found
+}
+
+// obstacles describes why a server fails calls, although it loses no record.
+func (o *Options) obstacles(server settings) (found []string) {
+	info := server.info
+	add := func(format string, args ...any) { found = append(found, server.name()+fmt.Sprintf(format, args...)) }
+	if info["cluster_enabled"] == "1" && !o.cluster() {
 		add("is a node of a Redis Cluster, but is configured as a single server: " +
 			"idempotent requests fail if another node has the record")
 	}
-	if policy, ok := info["maxmemory_policy"]; ok && policy != "noeviction" {
-		when := "when its memory is full"
-		if info["maxmemory"] == "0" {
-			when = "once maxmemory is set and reached"
-		}
-		add("has maxmemory-policy %s: %s it drops idempotency records, and a repeated request may take effect twice; "+
-			"set it to noeviction",
-			policy, when)
-	}
-	switch {
-	case info["aof_enabled"] == "0":
-		add("has appendonly off: a restart loses idempotency records, and a repeated request may take effect twice; " +
-			"set it to yes")
-	case info["aof_enabled"] == "1" && fsync == "":
-		add("does not permit CONFIG GET, so appendfsync cannot be checked: unless it is always, " +
-			"a crash of its machine may lose idempotency records")
-	case fsync == "no":
-		add("has appendfsync no: a crash of its machine may lose the idempotency records of half a minute; " +
-			"set it to everysec or always")
-	}
+
 	replicas, err := strconv.Atoi(info["connected_slaves"])
-	wait := s.opts.WaitReplicas
+	if info["role"] == "slave" {
+		add("is a replica: it rejects idempotent requests; give the primary's address, " +
+			"or the Sentinels' and the primary's name")
+	} else if err == nil && replicas < o.WaitReplicas {
+		add("has %d replicas, and writes wait for %d: idempotent requests are rejected", replicas, o.WaitReplicas)
+	}
+	return found
+}
+
+// name returns the subject of a sentence about the server, with a space.
+func (s settings) name() string {
+	if s.address == "" {
+		return "Redis "
+	}
+	return "Redis " + s.address + " "
+}
+
+// check reads the settings of all primaries, and refuses further calls or admits them again. The result has the
+// warnings for operators, in a fixed order. If a primary does not respond, check fails and changes nothing.
+func (s *Store) check(ctx context.Context) (warnings []string, err error) {
+	var mu sync.Mutex
+	var losses []string
+	err = s.client.inspect(ctx, func(server settings) {
+		mu.Lock()
+		defer mu.Unlock()
+		losses = append(losses, s.opts.losses(server)...)
+		warnings = append(warnings, s.opts.obstacles(server)...)
+	})
+	if refused, ok := errors.AsType[*refusedError](err); ok {
+		losses = refused.losses
+	} else if err != nil {
+		return nil, s.unavailable("check settings", err)
+	}
+	slices.Sort(losses)
+	slices.Sort(warnings)
+
 	switch {
-	case err != nil || info["role"] == "slave":
-	case replicas < wait:
-		add("has %d replicas, and writes wait for %d: idempotent requests are rejected", replicas, wait)
-	case replicas > 0 && s.opts.cluster():
-		add("has %d replicas, and a cluster cannot wait for them: a failover may lose idempotency records; "+
-			"the cluster store loses none", replicas)
-	case replicas > wait:
-		add("has %d replicas, and writes wait for %d: a failover may lose idempotency records, "+
-			"even with min-replicas-to-write; set wait_replicas = %[1]d",
-			replicas, wait)
+	case len(losses) == 0:
+		s.refusal.Store(nil)
+	case s.opts.MayLoseRecords:
+		warnings = append(warnings, "a retry can take effect twice, as may_lose_records permits: "+
+			strings.Join(losses, "; "))
+	default:
+		refusal := &refusedError{losses}
+		s.refusal.Store(refusal)
+		warnings = append(warnings, "requests with an idempotency key are rejected: "+refusal.Error())
 	}
-	for _, field := range []string{"maxmemory_policy", "aof_enabled", "connected_slaves"} {
-		if _, ok := info[field]; !ok {
-			add("does not report %s, so it cannot be checked: the server may lose idempotency records", field)
-		}
-	}
-	return risks
+	return warnings, nil
 }
 
 // parseInfo parses the lines NAME:VALUE of an INFO.
@@ -107,33 +147,27 @@ func parseInfo(text string) map[string]string {
 	return info
 }
 
-// watch periodically checks the Redis server's settings until ctx ends. watch warns about each new setting that may
-// lose records, and about the first of a series of failed checks.
+// watch checks the server's settings until ctx ends, and passes each new warning to Options.Warn.
 func (s *Store) watch(ctx context.Context) {
+	every := checkEvery
+	if s.opts.MayLoseRecords {
+		every = warnEvery
+	}
+
 	var known []string
-	failing := false
-	for {
-		wait := checkEvery
+	for pause := time.Duration(0); backoff.Sleep(ctx, pause); pause = every {
 		asking, cancel := context.WithTimeout(ctx, checkTimeout)
-		risks, err := s.Check(asking)
+		warnings, err := s.check(asking)
 		cancel()
 		if err != nil {
-			wait = checkAgain
-			if !failing && ctx.Err() == nil {
-				s.opts.Warn(fmt.Sprintf("cannot check whether Redis may lose idempotency records; "+
-					"its user needs the commands INFO and CONFIG GET: %v", err))
-			}
-		} else {
-			for _, risk := range risks {
-				if !slices.Contains(known, risk) {
-					s.opts.Warn(risk)
-				}
-			}
-			known = risks
+			continue // Ping reports a server that is down, and its next connection is checked before any use.
 		}
-		failing = err != nil
-		if !backoff.Sleep(ctx, wait) {
-			return
+
+		for _, warning := range warnings {
+			if s.opts.Warn != nil && !slices.Contains(known, warning) {
+				s.opts.Warn(warning)
+			}
 		}
+		known = warnings
 	}
 }

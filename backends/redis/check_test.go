@@ -1,121 +1,137 @@
 package redis
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/backends/redistest"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-func TestCheckNamesWhatPutsRecordsAtRisk(t *testing.T) {
-	t.Parallel()
-	primary := redistest.Start(t, redistest.Options{AppendOnly: true})
-	s := open(t, on(primary))
-	set := func(name, value string) {
-		t.Helper()
-		_, err := primary.Do(t.Context(), "CONFIG", "SET", name, value)
-		must.Succeed(t, err)
-	}
-	want := func(s *Store, words ...string) {
-		t.Helper()
-		risks, err := s.Check(t.Context())
-		must.Succeed(t, err)
-		if len(risks) != len(words) {
-			t.Errorf("got %q, want one on each of %q", risks, words)
-			return
-		}
-		for i, word := range words {
-			if !strings.Contains(risks[i], word) {
-				t.Errorf("got %q, want one on %s", risks[i], word)
-			}
-		}
-	}
-	want(s)
-	set("maxmemory-policy", "allkeys-lru")
-	want(s, "maxmemory-policy allkeys-lru: once maxmemory is set")
-	set("maxmemory", "100mb")
-	want(s, "maxmemory-policy allkeys-lru: when its memory is full")
-	set("appendfsync", "no")
-	want(s, "appendfsync no", "maxmemory-policy")
-	set("maxmemory-policy", "noeviction")
-	set("appendonly", "no")
-	want(s, "appendonly off")
-	set("appendonly", "yes")
-	set("appendfsync", "everysec")
-	want(s)
-	replica := redistest.Start(t, redistest.Options{AppendOnly: true, ReplicaOf: primary})
-	want(s, "set wait_replicas = 1")
-	want(open(t, on(replica)), "is a replica")
-	opts := on(primary)
-	opts.WaitReplicas = 1
-	want(open(t, opts))
-	opts.WaitReplicas = 2
-	want(open(t, opts), "1 replicas, and writes wait for 2: idempotent requests are rejected")
-	set("min-replicas-to-write", "1")
-	want(s, "set wait_replicas = 1")
-	_, err := primary.Do(t.Context(), "ACL", "SETUSER", "default", "-config")
+func tell(t *testing.T, server *redistest.Server, command ...any) {
+	t.Helper()
+	_, err := server.Do(t.Context(), command...)
 	must.Succeed(t, err)
-	want(s, "appendfsync cannot be checked", "set wait_replicas = 1")
-	must.Succeed(t, primary.Kill())
-	if _, err := s.Check(t.Context()); err == nil {
-		t.Error("a check of a dead server succeeds")
+}
+
+// wantRefusal checks that calls and pings fail with an error that has the words, or succeed if there are none.
+func wantRefusal(t *testing.T, s *Store, words string) {
+	t.Helper()
+	_, err := s.Reserve(t.Context(), idempotentRequest(1), fingerprint(1), attempt(1), time.Minute)
+	for _, err := range []error{err, s.Ping(t.Context())} {
+		refused := errors.Is(err, coord.ErrIdempotencyUnavailable) && strings.Contains(err.Error(), words)
+		if (words == "" && err != nil) || (words != "" && !refused) {
+			t.Errorf("got %v, want a refusal with %q", err, words)
+		}
 	}
 }
 
-func TestCheckOfAClusterNamesTheNode(t *testing.T) {
+// openPatiently returns a store that waits for a server which syncs to a busy disk.
+func openPatiently(t *testing.T, opts Options) *Store {
+	opts.Timeout = time.Minute
+	return openAsGiven(t, opts)
+}
+
+func TestServerThatCanLoseRecordsIsRefused(t *testing.T) {
 	t.Parallel()
-	servers := redistest.StartCluster(t, 1)
-	s := open(t, Options{Addresses: []string{servers[0].Addr()}, Cluster: true})
-	risks, err := s.Check(t.Context())
-	must.Succeed(t, err)
-	if len(risks) != 1 || !strings.Contains(risks[0], servers[0].Addr()) || !strings.Contains(risks[0], "appendonly") {
-		t.Errorf("got %q", risks)
-	}
-	single := open(t, on(servers[0]))
-	if risks, err := single.Check(t.Context()); err != nil || len(risks) != 2 ||
-		!strings.Contains(risks[1], "node of a Redis Cluster") {
-		t.Errorf("asked as a single server: %q, %v", risks, err)
+	for setting, words := range map[string]string{
+		"appendfsync always":                    "",
+		"appendonly no":                         "appendonly no, want yes",
+		"appendfsync everysec":                  "appendfsync everysec, want always",
+		"no-appendfsync-on-rewrite yes":         "no-appendfsync-on-rewrite yes",
+		"maxmemory-policy volatile-lru":         "volatile-lru, want noeviction",
+		`rename-command CONFIG ""`:              "needs the command CONFIG GET",
+		"user default on nopass ~* +@all -info": "needs the command INFO",
+	} {
+		t.Run(setting, func(t *testing.T) {
+			server := redistest.Start(t, redistest.Options{AppendOnly: true, Settings: []string{setting}})
+			wantRefusal(t, openPatiently(t, on(server)), words)
+
+			accepting := on(server)
+			accepting.MayLoseRecords = true
+			wantRefusal(t, openPatiently(t, accepting), "")
+		})
 	}
 }
 
-func TestWarnReportsThatItCannotCheck(t *testing.T) {
+func TestRefusalFollowsTheSettings(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{AppendOnly: true})
-	_, err := server.Do(t.Context(), "ACL", "SETUSER", "default", "-info")
-	must.Succeed(t, err)
 	opts := on(server)
 	warned := make(chan string, 10)
 	opts.Warn = func(message string) { warned <- message }
-	open(t, opts)
-	select {
-	case message := <-warned:
-		if !strings.Contains(message, "cannot check") {
-			t.Errorf("warned of %q", message)
-		}
-	case <-time.After(20 * time.Second):
-		t.Error("nothing was warned of")
+	s := openPatiently(t, opts)
+	wantRefusal(t, s, "")
+
+	tell(t, server, "CONFIG", "SET", "appendfsync", "no")
+	if message := <-warned; !strings.Contains(message, "are rejected") {
+		t.Errorf("warned of %q", message)
 	}
+	wantRefusal(t, s, "appendfsync no")
+
+	tell(t, server, "CONFIG", "SET", "appendfsync", "always")
+	_, err := s.check(t.Context())
+	must.Succeed(t, err)
+	wantRefusal(t, s, "")
 }
 
-func TestWarnReportsWhatCheckFinds(t *testing.T) {
+func TestServerIsCheckedBeforeTheFirstCallAfterARestart(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
-	opts := on(server)
-	warned := make(chan string, 10)
-	opts.Warn = func(message string) { warned <- message }
-	s := open(t, opts)
-	select {
-	case message := <-warned:
-		if !strings.Contains(message, "appendonly") {
-			t.Errorf("warned of %q", message)
+	tell(t, server, "CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
+	s := openPatiently(t, on(server))
+	s.stopWatch()
+	wantRefusal(t, s, "")
+
+	must.Succeed(t, server.Kill())
+	must.Succeed(t, server.Restart())
+	wantRefusal(t, s, "appendonly no")
+}
+
+func TestWritesMustWaitForAllReplicas(t *testing.T) {
+	t.Parallel()
+	primary := redistest.Start(t, redistest.Options{AppendOnly: true})
+	redistest.Start(t, redistest.Options{AppendOnly: true, ReplicaOf: primary})
+	sentinel := redistest.StartSentinel(t, "records", primary)
+	opts := Options{Addresses: []string{sentinel.Addr()}, MasterName: "records"}
+	wantRefusal(t, openPatiently(t, opts), "want wait_replicas = 1")
+	opts.WaitReplicas = 1
+	wantRefusal(t, openPatiently(t, opts), "")
+}
+
+func TestEachNodeOfAClusterIsChecked(t *testing.T) {
+	t.Parallel()
+	servers := redistest.StartCluster(t, 2)
+	opts := Options{Addresses: []string{servers[0].Addr()}, Cluster: true}
+	for _, server := range servers {
+		s := openPatiently(t, opts)
+		if _, err := s.check(t.Context()); err != nil {
+			t.Errorf("check: %v", err)
 		}
-	case <-time.After(5 * time.Second):
-		t.Error("nothing was warned of")
+		wantRefusal(t, s, "appendonly no")
+		tell(t, server, "CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
 	}
-	must.Succeed(t, s.Close())
-	if len(warned) > 0 {
-		t.Errorf("also warned of %q", <-warned)
+	wantRefusal(t, openPatiently(t, opts), "")
+}
+
+func TestCheckWarnsOfWhatItDoesNotRefuse(t *testing.T) {
+	t.Parallel()
+	primary := redistest.Start(t, redistest.Options{})
+	replica := redistest.Start(t, redistest.Options{ReplicaOf: primary})
+	waiting := on(primary)
+	waiting.WaitReplicas = 2
+	for words, opts := range map[string]Options{
+		"as may_lose_records permits": on(primary),
+		"is a replica":                on(replica),
+		"writes wait for 2":           waiting,
+		"node of a Redis Cluster":     on(redistest.StartCluster(t, 1)[0]),
+	} {
+		warnings, err := open(t, opts).check(t.Context())
+		if err != nil || !strings.Contains(strings.Join(warnings, "\n"), words) {
+			t.Errorf("got %q and %v, want %q", warnings, err, words)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	driver "github.com/redis/go-redis/v9"
@@ -28,11 +29,29 @@ type response interface {
 	Int() (int, error)
 }
 
-// settings is what a primary says about itself.
+// settings is what a server says about itself. What the server refuses to tell, as hosted ones do, is missing.
 type settings struct {
-	address     string // address is empty, except in a cluster.
-	info        string // info is the response to INFO.
-	appendFsync string // appendFsync is empty if the server rejects CONFIG, as hosted servers do.
+	address string            // address is empty, except in a cluster.
+	info    map[string]string // info has the fields of INFO.
+	config  map[string]string // config has the settings of the append-only file.
+}
+
+// settingsOf asks a server for its settings.
+func settingsOf(ctx context.Context, server driver.Cmdable) (settings, error) {
+	info, err := server.Info(ctx).Result()
+	if err != nil && !isWithheld(err) {
+		return settings{}, fmt.Errorf("ask for INFO: %w", err)
+	}
+	config, err := server.ConfigGet(ctx, "*append*").Result()
+	if err != nil && !isWithheld(err) {
+		return settings{}, fmt.Errorf("ask for CONFIG GET: %w", err)
+	}
+	return settings{info: parseInfo(info), config: config}, nil
+}
+
+// isWithheld reports whether a server has refused a command for good, and not because of its state or a login.
+func isWithheld(err error) bool {
+	return errors.As(err, new(driver.Error)) && !retryable(err) && !driver.HasErrorPrefix(err, "NOAUTH")
 }
 
 // driverClient implements client.
@@ -52,6 +71,16 @@ func newClient(o *Options) client {
 		PoolSize:              o.PoolSize, MinIdleConns: o.MinIdleConns, PipelinePoolSize: -1,
 		DialerRetries: 5, DialerRetryTimeout: dialPause, MaxRetries: -1, MaxRedirects: 1,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	}
+	if !o.MayLoseRecords {
+		// A restart or a failover can bring other settings, which must be known before the first call.
+		shared.OnConnect = func(ctx context.Context, conn *driver.Conn) error {
+			server, err := settingsOf(ctx, conn)
+			if err != nil {
+				return err
+			}
+			return o.admit(server)
+		}
 	}
 	if o.PasswordFile != "" {
 		shared.CredentialsProviderContext = func(context.Context) (string, string, error) {
@@ -89,12 +118,12 @@ func (c driverClient) ping(ctx context.Context) error {
 
 func (c driverClient) inspect(ctx context.Context, report func(settings)) error {
 	return c.eachPrimary(ctx, func(ctx context.Context, server driver.Cmdable, address string) error {
-		info, err := server.Info(ctx).Result()
+		found, err := settingsOf(ctx, server)
 		if err != nil {
-			return fmt.Errorf("ask for INFO: %w", err)
+			return err
 		}
-		config := server.ConfigGet(ctx, "appendfsync").Val()
-		report(settings{address: address, info: info, appendFsync: config["appendfsync"]})
+		found.address = address
+		report(found)
 		return nil
 	})
 }

@@ -12,7 +12,7 @@ import (
 
 // Options.Dial makes each connection.
 func TestDial(t *testing.T) {
-	server := redistest.Start(t, redistest.Options{TLS: true})
+	server := redistest.Start(t, redistest.Options{TLS: true, AppendOnly: true})
 	var dialed atomic.Int64
 	opts := Options{
 		Addresses: []string{server.Addr()}, Dial: func(ctx context.Context, network, address string) (net.Conn, error) {

@@ -31,6 +31,6 @@
 // without the record may take over. WAIT counts replicas that have the record in memory, not on disk. The option is
 // not available with Cluster, where each node has separate replicas.
 //
-// Check reports which losses a server's settings permit, and package rollback notices a loss. If no record may be
-// lost even when a server fails, keep the records on the storage nodes.
+// The store refuses a server whose settings permit any of these losses, unless Options.MayLoseRecords is set. It reads
+// the settings on each new connection, and every second. Package rollback notices a loss that happens anyway.
 package redis

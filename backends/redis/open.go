@@ -8,6 +8,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9/logging"
@@ -55,8 +56,10 @@ type Options struct {
 	// WaitReplicas is not available with Cluster. The package comment explains the trade-off.
 	WaitReplicas int
 
-	// A non-nil Warn is called once for each server setting that may lose records, and when the settings cannot be
-	// checked. The store checks at the start and then every minute. Calls of Warn do not overlap.
+	// MayLoseRecords accepts a server that can forget a confirmed record. Otherwise all calls to such a server fail.
+	MayLoseRecords bool
+
+	// A non-nil Warn is called once for each problem with the server's settings. Calls of Warn do not overlap.
 	Warn func(message string)
 }
 
@@ -115,6 +118,8 @@ type Store struct {
 	where  string // where lists the server's addresses, for error messages.
 	client client
 	count  counters
+	// refusal is set while the last check has found that the server can lose records.
+	refusal atomic.Pointer[refusedError]
 
 	mu     sync.RWMutex // mu is read-locked to send on one of the queues, and locked by Close.
 	closed bool
@@ -158,14 +163,15 @@ func Open(opts Options) (*Store, error) {
 	}
 	watching, stop := context.WithCancel(context.Background())
 	s.stopWatch = stop
-	if opts.Warn != nil {
-		s.running.Go(func() { s.watch(watching) })
-	}
+	s.running.Go(func() { s.watch(watching) })
 	return s, nil
 }
 
 // Ping implements coord.Idempotency. In a cluster every primary must respond.
 func (s *Store) Ping(ctx context.Context) error {
+	if refusal := s.refusal.Load(); refusal != nil {
+		return s.unavailable("ping", refusal)
+	}
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Timeout)
 	defer cancel()
 	if err := s.client.ping(ctx); err != nil {

@@ -25,7 +25,14 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // prefixes gives each store of a test its own keys.
 var prefixes atomic.Uint64
 
+// open returns a store that accepts the servers of tests, which do not sync.
 func open(t testing.TB, opts Options) *Store {
+	t.Helper()
+	opts.MayLoseRecords = true
+	return openAsGiven(t, opts)
+}
+
+func openAsGiven(t testing.TB, opts Options) *Store {
 	t.Helper()
 	if opts.KeyPrefix == "" {
 		opts.KeyPrefix = fmt.Sprintf("test%d:", prefixes.Add(1))

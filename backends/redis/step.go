@@ -97,6 +97,9 @@ func (s *Store) queue(st *step, key []byte, tenant string) error {
 	if s.closed {
 		return errClosed
 	}
+	if refusal := s.refusal.Load(); refusal != nil {
+		return refusal
+	}
 	queue := s.queues[0]
 	if s.opts.cluster() {
 		queue = s.queues[shard(key)]
@@ -259,7 +262,7 @@ func retryable(err error) bool {
 	switch {
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, errReplicas),
 		errors.Is(err, driver.ErrClosed), errors.Is(err, driver.ErrPoolTimeout),
-		errors.Is(err, driver.ErrPoolExhausted):
+		errors.Is(err, driver.ErrPoolExhausted), errors.As(err, new(*refusedError)):
 		return false
 	case errors.As(err, &timeout) && timeout.Timeout():
 		return false

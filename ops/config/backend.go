@@ -221,6 +221,7 @@ func (b *block) idempotencyStore(kind string, dst *Idempotency, rest func(*block
 			b.secret(&r.Password, "password")
 			b.passwordFile(&r.PasswordFile, r.Password)
 			b.integer(&r.WaitReplicas, "wait_replicas", 0, 16)
+			b.boolean(&r.MayLoseRecords, "may_lose_records")
 			b.secret(&r.SentinelPassword, "sentinel_password")
 			b.clientTLS(&dst.RedisTLS)
 			b.integer(&r.DB, "db", 0, 1<<20)

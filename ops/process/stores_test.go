@@ -215,6 +215,7 @@ func TestRedisOverTLS(t *testing.T) {
 	good := files.write("good-", trusted, "coordinator")
 	strange := files.write("strange-", untrusted, "coordinator")
 	server := redistest.Start(t, redistest.Options{
+		AppendOnly: true,
 		MutualTLS: func() *tls.Config {
 			cert, key, ca := good.pem(t)
 			pair, err := tls.X509KeyPair(cert, key)

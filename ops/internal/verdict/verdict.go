@@ -99,7 +99,7 @@ func Trouble(d health.Dependency) string {
 	if mentions("SQLSTATE 3D", "SQLSTATE 55000", "SQLSTATE 42501", "SQLSTATE 53300", "NOPERM", "number of clients") {
 		return "refuses access"
 	}
-	if mentions("tls: ", "password_file", "unsuitable Postgres", "unsupported schema") {
+	if mentions("tls: ", "password_file", "unsuitable Postgres", "unsupported schema", "may_lose_records") {
 		return "cannot be used"
 	}
 	return "does not respond"

@@ -29,12 +29,7 @@ func StartStores(t *testing.T, shape Shape) (s Stores) {
 		s.Database = s.Postgres.Database(t)
 	}
 	if shape.Idempotency == "redis" {
-		s.Redis = redistest.Start(t, redistest.Options{
-			Password: RedisPassword, AppendOnly: true,
-			// Killing the process does not need fsync to keep its data, and a busy disk must not
-			// delay idempotency records for longer than the coordinator waits.
-			Settings: []string{"appendfsync no"},
-		})
+		s.Redis = redistest.Start(t, redistest.Options{Password: RedisPassword, AppendOnly: true})
 		s.RedisAddress = s.Redis.Addr()
 	}
 	return s

@@ -48,7 +48,7 @@ func emptyStores(t *testing.T, kind, dir string) *stores {
 		s.database = postgrestest.Start(t).Database(t)
 	}
 	if kind == withRedis {
-		s.redis = redistest.Start(t, redistest.Options{})
+		s.redis = redistest.Start(t, redistest.Options{AppendOnly: true})
 	}
 	return s
 }

@@ -207,9 +207,9 @@ func TestLostIdempotencyRecords(t *testing.T) {
 	t.Run("Redis Cluster with one address", func(t *testing.T) {
 		t.Parallel()
 		servers := redistest.StartCluster(t, 2)
-		p := begin(t, t.TempDir(),
-			fmt.Sprintf("idempotency \"redis\" {\n address = %q\n cluster = true\n}", servers[0].Addr()))
-		harness.Eventually(t, harness.StartTimeout, p.Logged(servers[1].Addr()+": has appendonly off"))
+		const store = "idempotency \"redis\" {\n address = %q\n cluster = true\n may_lose_records = true\n}"
+		p := begin(t, t.TempDir(), fmt.Sprintf(store, servers[0].Addr()))
+		harness.Eventually(t, harness.StartTimeout, p.Logged(servers[1].Addr()+" has appendonly no"))
 		for _, server := range servers {
 			if _, err := server.Do(t.Context(), "FLUSHALL"); err != nil {
 				t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 // The command, the health page and the metric give one verdict, although no request is sent.
 func TestVerdictOnAFullRedis(t *testing.T) {
 	t.Parallel()
-	redis := redistest.Start(t, redistest.Options{})
+	redis := redistest.Start(t, redistest.Options{AppendOnly: true})
 	c := harness.StartFromText(t, fmt.Sprintf(`node_id = "c"
 data_dir = %q
 server { listen = "127.0.0.1:0" }

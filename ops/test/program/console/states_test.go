@@ -34,7 +34,7 @@ func allIsWell(t *testing.T, ctx context.Context) {
 // One page sees a production cluster from its first minute through its failures.
 func TestStatesOfACluster(t *testing.T) {
 	postgres := postgrestest.Start(t)
-	redis := redistest.Start(t, redistest.Options{})
+	redis := redistest.Start(t, redistest.Options{AppendOnly: true})
 	dir := t.TempDir()
 	grpc := freeAddress(t)
 	ops := freeAddress(t)
