@@ -173,7 +173,7 @@ func TestInit_OnlyTheOwnerReadsSecrets(t *testing.T) {
 }
 
 func TestInit_NothingIsOverwritten(t *testing.T) {
-	names := []string{"authority", "hosts", "ca.pem", "admin.token", "pairdb.env"}
+	names := []string{"authority", "hosts", "ca.pem", "admin.token", "monitor.token", "pairdb.env"}
 	enter(t)
 	expectInit(t, cli.ExitDone, "", postgres, "a")
 	for _, name := range names {

@@ -10,7 +10,7 @@ import (
 )
 
 // exposed reports each listener on a non-loopback address that lacks TLS or authentication. The listener for health
-// and metrics is exempt: both are public, and package process protects that listener's other routes.
+// and metrics is exempt: package process protects what that listener shows about tenants and keys.
 func (d *decoder) exposed(c *Config, src Source) {
 	if c.Insecure {
 		c.Warnings = append(c.Warnings, "insecure = true: non-loopback addresses may lack TLS and tokens")

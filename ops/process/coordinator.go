@@ -166,7 +166,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		Insecure: c.cfg.Insecure && (c.cfg.Auth == nil || c.cfg.Server.TLS == nil), Files: c.files,
 	}
 	c.judge.Overdue = c.rollCalls.Overdue
-	c.health.Verdict = func() any { return c.judge.verdict() }
+	c.health.Verdict = func() any { return c.judge.publicVerdict(c.cfg.Auth != nil) }
 	c.metrics.Gauge("coordinator_verdict", "0 if all is well, 1 if something needs attention, 2 if requests fail.",
 		func() float64 { return float64(c.judge.verdict().Severity()) })
 	c.measurePanics(&c.metrics.Page, "coordinator")
@@ -303,10 +303,15 @@ func (c *coordinator) opsOptions() opsserver.Options {
 		o.Ready = c.health.ServeReadyWith(c.node.health)
 	}
 	if c.cfg.Metrics.Enabled {
-		o.Metrics = c.metrics
+		o.Metrics = c.metrics.Restricted(c.seesTenants)
 		o.MetricsPath = c.cfg.Metrics.Path
 	}
 	return o
+}
+
+// seesTenants reports whether a request for the metrics may learn the names of tenants.
+func (c *coordinator) seesTenants(r *http.Request) bool {
+	return !c.gate.NeedsTokens() || web.HasRole(c.gate, auth.MonitorRole, r)
 }
 
 // serveClients starts the gRPC server before the engine. Requests are rejected until the engine is ready,

@@ -28,11 +28,21 @@ type judge struct {
 }
 
 // verdict diagnoses the cluster's health from the last known states of the storage nodes.
-func (j *judge) verdict() verdict.Verdict {
+func (j *judge) verdict() verdict.Verdict { return verdict.Judge(j.knownFacts()) }
+
+func (j *judge) knownFacts() verdict.Facts {
 	if e := j.engine.Load(); e != nil {
-		return verdict.Judge(j.Facts(e, nil))
+		return j.Facts(e, nil)
 	}
-	return verdict.Judge(j.Facts(nil, nil))
+	return j.Facts(nil, nil)
+}
+
+// publicVerdict is the verdict for the health check, which needs no token even if all else does.
+func (j *judge) publicVerdict(hidesTenants bool) verdict.Verdict {
+	if !hidesTenants {
+		return j.verdict()
+	}
+	return verdict.Judge(j.knownFacts().WithoutTenants())
 }
 
 // status returns a diagnosis of the cluster's health and the stores' state, for clients. The engine must have started.

@@ -37,7 +37,7 @@ redis {
   }
 }
 
-# The console, which asks for a token. Health and metrics are public.
+# The console, which asks for a token. Health and metrics are public, except for the series of tenants.
 metrics {
   listen = "0.0.0.0:9090"
   tls {

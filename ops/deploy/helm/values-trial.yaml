@@ -1,4 +1,4 @@
-# A trial on one small machine, without Redis. All replicas fail with that machine.
+# A trial on one small machine. All replicas fail with that machine.
 stores:
   idempotency: cluster
 coordinator:

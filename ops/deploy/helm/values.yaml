@@ -18,8 +18,8 @@ imagePullSecrets: []
 #   DATABASE_PASSWORD, REDIS_PASSWORD  may be missing
 #   token.pem                          verifies the tokens of clients
 #   storage.token                      a token with the role storage, with which storage nodes join; not with combined
-#   backup.token, monitor.token        tokens with these roles, for the backup and the check before a scale-down
-#   admin.token                        replaces a missing one of these two, but only if Helm can read the Secret
+#   backup.token, monitor.token        tokens with these roles, for the backup, and for Prometheus and the scale-down check
+#   admin.token                        replaces a missing one of these two in Jobs, but only if Helm can read the Secret
 secret: ""
 
 # Environment variables of coordinators. They override the configuration, and the chart's own
@@ -29,8 +29,11 @@ env: {}
 
 stores:
   # Where idempotency records are kept: cluster (the storage nodes) or redis.
-  # Empty: cluster with combined, else redis.
+  # Empty: cluster. But separate coordinators keep the store with which they are installed, and begin
+  # with redis if env has REDIS_HOST or REDIS_PORT, or if redisCA is set.
   idempotency: ""
+  # true accepts a Redis that can forget a record, so that a retry can take effect twice.
+  redisMayLoseRecords: false
   # Keys of the Secret above, with the authorities that sign the certificates of the stores.
   # Without them, Redis has no TLS, and Postgres only if it offers it, without verification.
   postgresCA: ""
@@ -200,7 +203,7 @@ networkPolicy:
 monitoring:
   # The namespace of Prometheus, which may scrape the pods.
   namespace: monitoring
-  # This and the alerts need the Prometheus Operator.
+  # This and the alerts need the Prometheus Operator. It gives Prometheus monitor.token, for the series of tenants.
   serviceMonitor: false
   # These two show only this release, by a label that the ServiceMonitor adds.
   alerts: false

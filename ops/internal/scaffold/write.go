@@ -18,6 +18,7 @@ const (
 	hostsDir        = "hosts"
 	caFile          = "ca.pem"
 	tokenFile       = "admin.token"
+	monitorFile     = "monitor.token"
 	environmentFile = "pairdb.env"
 )
 
@@ -29,7 +30,7 @@ const tokenTTL = 30 * 24 * time.Hour
 // Write creates the files of a cluster that has passed Check, and fails if any of them exists.
 // Only the owner may read the secrets.
 func (c Cluster) Write() error {
-	entries := []string{authorityDir, hostsDir, caFile, tokenFile, environmentFile}
+	entries := []string{authorityDir, hostsDir, caFile, tokenFile, monitorFile, environmentFile}
 	for _, name := range entries {
 		if _, err := os.Lstat(c.path(name)); err == nil {
 			return fmt.Errorf("%s already exists, and init overwrites nothing; a new cluster needs an empty directory "+
@@ -79,6 +80,12 @@ func (c Cluster) writeAll() error {
 	if err != nil {
 		return err
 	}
+	monitor, _, err := certs.Sign(c.path(authorityDir), certs.Token{
+		KeyID: certs.TokenKeyID, Subject: "monitor", TTL: certs.Year, Roles: []string{auth.MonitorRole},
+	})
+	if err != nil {
+		return err
+	}
 	// Clients get a copy of the authority's certificate, so that the directory with its keys can be locked away.
 	ca, err := os.ReadFile(filepath.Join(c.path(authorityDir), caFile))
 	if err != nil {
@@ -88,6 +95,7 @@ func (c Cluster) writeAll() error {
 		recordLastNode(c.Dir, len(c.Hosts)),
 		certs.Create(c.Dir, caFile, string(ca), certs.PublicFile),
 		certs.Create(c.Dir, tokenFile, token+"\n", certs.SecretFile),
+		certs.Create(c.Dir, monitorFile, monitor+"\n", certs.SecretFile),
 		certs.Create(c.Dir, environmentFile, c.environment(token), certs.SecretFile),
 	)
 }

@@ -322,6 +322,31 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
+func TestPublicVerdictNamesNoTenant(t *testing.T) {
+	shop := []string{"shop"}
+	facts := cluster(3, func(f *Facts) {
+		moving(coord.MigrationResize, "")(f)
+		f.Status.Migration.Waiting = "a key of shop"
+		f.Postponed = []coord.MigrationState{*f.Status.Migration}
+		f.FullQuotas = FullQuotas{Data: shop, Records: shop}
+		f.Outages = []coord.Outage{{Factor: 3, Tenants: shop}}
+		f.Status.Losses = []coord.Loss{{Nodes: []string{"storage-1"}, Tenants: shop}}
+		f.Status.Nodes[0].Indexes = []coord.IndexProgress{{Stuck: "a key of shop"}}
+		f.Status.Catalog.Unrecorded = shop
+		f.Status.Catalog.Reserved = shop
+		f.Status.Catalog.Diverged = errors.New("the record of shop")
+	})
+
+	public := Judge(facts.WithoutTenants()).Findings
+	whole := Judge(facts).Findings
+	if len(public) != len(whole) || strings.Contains(fmt.Sprint(public), "shop") {
+		t.Errorf("got %+v, want %d findings without the tenant", public, len(whole))
+	}
+	if text := fmt.Sprint(whole); strings.Contains(text, hiddenTenant) || strings.Contains(text, hiddenReason) {
+		t.Errorf("the original facts have changed: %s", text)
+	}
+}
+
 // The worst comes first, and nothing is left out.
 func TestVerdictOnSeveralFaults(t *testing.T) {
 	all := Judge(cluster(3,

@@ -18,17 +18,30 @@ func Token(authorization string) entry.Token {
 // Operators returns a handler that calls next only for callers with a role; see entry.Gate.ServeOperator.
 func Operators(gate *entry.Gate, role string, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		request := entry.OperatorRequest{
-			Name: convert.Shorten(r.Method+" "+r.URL.Path, maxNameBytes), Role: role,
-			Token: Token(r.Header.Get("Authorization")), Source: operatorSource{r},
-		}
-		failure := gate.ServeOperator(r.Context(), request, func(ctx context.Context) {
+		failure := gate.ServeOperator(r.Context(), operatorRequest(role, r), func(ctx context.Context) {
 			next.ServeHTTP(w, r.WithContext(ctx))
 		})
 		if failure != nil {
 			RejectOperator(w, r, failure)
 		}
 	})
+}
+
+// HasRole reports whether a request has a valid token with a role. A request without any token is not counted as
+// rejected, so HasRole suits routes that also serve strangers.
+func HasRole(gate *entry.Gate, role string, r *http.Request) (has bool) {
+	if r.Header.Get("Authorization") == "" {
+		return false
+	}
+	_ = gate.ServeOperator(r.Context(), operatorRequest(role, r), func(context.Context) { has = true })
+	return has
+}
+
+func operatorRequest(role string, r *http.Request) entry.OperatorRequest {
+	return entry.OperatorRequest{
+		Name: convert.Shorten(r.Method+" "+r.URL.Path, maxNameBytes), Role: role,
+		Token: Token(r.Header.Get("Authorization")), Source: operatorSource{r},
+	}
 }
 
 // maxNameBytes limits the method and path by which the audit log names an operator's request.

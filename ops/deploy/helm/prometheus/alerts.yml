@@ -109,13 +109,13 @@ groups:
           description: "The limit server.max_connections is reached."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorconnectionsrejected
       - alert: CoordinatorLargeCollection
-        expr: max by (tenant, key) (coordinator_large_collection_members) >= 4096
+        expr: max by (tenant) (coordinator_large_collection_members) >= 4096
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The collection {{ $labels.key }} of tenant {{ $labels.tenant }} has {{ $value }} members"
-          description: "Every command on it is slow, and it cannot grow beyond redis.max_members."
+          summary: "A collection of tenant {{ $labels.tenant }} has {{ $value }} members"
+          description: "Every command on it is slow, and it cannot grow beyond redis.max_members. The coordinator's log names the key."
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#coordinatorlargecollection
       - alert: CoordinatorRejectsLoad
         expr: |

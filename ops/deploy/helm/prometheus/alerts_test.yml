@@ -201,7 +201,7 @@ tests:
   - name: CoordinatorLargeCollection fires
     interval: 1m
     input_series:
-      - series: 'coordinator_large_collection_members{instance="c1:9090", job="coordinator", tenant="shop", key="tags"}'
+      - series: 'coordinator_large_collection_members{instance="c1:9090", job="coordinator", tenant="shop", database="0"}'
         values: '4096x30'
     promql_expr_test:
       - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorLargeCollection", alertstate="firing"}))
@@ -210,7 +210,7 @@ tests:
   - name: CoordinatorLargeCollection is quiet
     interval: 1m
     input_series:
-      - series: 'coordinator_large_collection_members{instance="c1:9090", job="coordinator", tenant="shop", key="tags"}'
+      - series: 'coordinator_large_collection_members{instance="c1:9090", job="coordinator", tenant="shop", database="0"}'
         values: '5000x9 stale'
     promql_expr_test:
       - expr: count(count by (alertname) (ALERTS{alertname="CoordinatorLargeCollection", alertstate="firing"}))

@@ -55,6 +55,10 @@ metadata "postgres" {
 {{ if eq (include "pairdb.idempotency" .) "redis" -}}
 idempotency "redis" {
   address = "redis:6379"
+  {{- if .Values.stores.redisMayLoseRecords }}
+
+  may_lose_records = true
+  {{- end }}
   {{- include "pairdb.storeTLS" .Values.stores.redisCA }}
 }
 {{- else -}}

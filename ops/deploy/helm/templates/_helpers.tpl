@@ -36,7 +36,19 @@ labels:
 {{- if eq (toString .Values.stores.idempotency) "postgres" }}
 {{- fail "stores.idempotency: postgres was removed; switch to cluster or redis with release 0.3.0 first, and wait out the old ttl" }}
 {{- end -}}
-{{ .Values.stores.idempotency | default (empty .Values.combined | ternary "redis" "cluster") }}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (print (include "pairdb.name" .) "-coordinator") | dig "data" "coordinator.hcl" "" }}
+{{- $env := .Values.env | default dict }}
+{{- if .Values.stores.idempotency }}
+{{- .Values.stores.idempotency }}
+{{- else if .Values.combined -}}
+cluster
+{{- else if $installed }}
+{{- /* An upgrade must not leave the store that has the records. */}}
+{{- regexMatch `(?m)^\s*idempotency\s+"redis"` $installed | ternary "redis" "cluster" }}
+{{- else }}
+{{- /* Argo CD and helm template cannot see the installed release, so the values must tell. */}}
+{{- or (hasKey $env "REDIS_HOST") (hasKey $env "REDIS_PORT") (not (empty .Values.stores.redisCA)) | ternary "redis" "cluster" }}
+{{- end }}
 {{- end }}
 
 {{- define "pairdb.secret" -}}

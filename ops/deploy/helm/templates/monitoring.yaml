@@ -4,6 +4,18 @@
 {{- regexReplaceAll $metric (first .) (printf `${1}{pairdb=%q}` (last .)) | replace "}{" ", " }}
 {{- end }}
 
+{{- /*
+The token for the series that name a tenant. Prometheus never gets admin.token.
+The Operator would drop a ServiceMonitor that names a missing key, and with it all other series.
+*/}}
+{{- define "pairdb.scrapeToken" -}}
+{{- $keys := lookup "v1" "Secret" .Release.Namespace (include "pairdb.secret" . | trimAll "\"") | dig "data" dict }}
+{{- if or (empty $keys) (hasKey $keys "monitor.token") }}
+      authorization:
+        credentials: {name: {{ include "pairdb.secret" . }}, key: monitor.token}
+{{- end }}
+{{- end }}
+
 {{- /* One Prometheus may watch several releases. The label pairdb tells them apart. */}}
 {{- $cluster := printf "%s/%s" .Release.Namespace .Release.Name }}
 {{- $monitoring := .Values.monitoring }}
@@ -28,11 +40,13 @@ spec:
       app.kubernetes.io/instance: {{ quote .Release.Name }}
   endpoints:
     - port: ops
+      {{- if not .Values.tls.ops }}{{ include "pairdb.scrapeToken" . }}{{ end }}
       relabelings:
         - {action: replace, targetLabel: pairdb, replacement: {{ quote $cluster }}}
     {{- if .Values.tls.ops }}
     - port: ops-tls
       scheme: https
+      {{- include "pairdb.scrapeToken" . }}
       tlsConfig:
         serverName: {{ include "pairdb.name" . }}-coordinator
         ca:

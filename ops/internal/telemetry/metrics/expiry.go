@@ -24,7 +24,7 @@ func (p *Page) PresentedTokens(read func() []auth.Expiry) {
 	p.Collect(func(w *Writer) {
 		terms := map[string]auth.Term{}
 		for _, e := range read() {
-			terms[label("role", e.Role)+","+label("subject", e.Subject)+","+label("tenant", e.Tenants)] = e.Term
+			terms[label("role", e.Role)+","+label("subject", e.Subject)+","+label(tenantLabel, e.Tenants)] = e.Term
 		}
 		for _, labels := range slices.Sorted(maps.Keys(terms)) {
 			w.term("coordinator_token", "the long-lived token of a client that expires next", terms[labels], labels)

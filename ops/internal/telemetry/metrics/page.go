@@ -51,11 +51,13 @@ func (p *Page) Outcomes(name, help string, read func() map[string]uint64) {
 }
 
 // Write appends the page in the Prometheus text format, ordered by name.
-func (p *Page) Write(dst []byte) []byte {
+func (p *Page) Write(dst []byte) []byte { return p.write(dst, false) }
+
+func (p *Page) write(dst []byte, hidesTenants bool) []byte {
 	p.mu.Lock()
 	collectors := p.collectors
 	p.mu.Unlock()
-	w := Writer{families: map[string]*family{}}
+	w := Writer{families: map[string]*family{}, hidesTenants: hidesTenants}
 	for _, write := range collectors {
 		write(&w)
 	}
@@ -65,14 +67,28 @@ func (p *Page) Write(dst []byte) []byte {
 	return dst
 }
 
-// ServeHTTP serves the page.
-func (p *Page) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	_, _ = w.Write(p.Write(nil)) // Write fails only if the client is gone.
+// ServeHTTP serves the whole page.
+func (p *Page) ServeHTTP(w http.ResponseWriter, _ *http.Request) { p.serve(w, false) }
+
+// Restricted returns a handler that serves the series which name a tenant only if seesTenants accepts the request.
+// Any other request still gets the rest, so that an expired token does not silence the alerts on the cluster.
+func (p *Page) Restricted(seesTenants func(*http.Request) bool) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.serve(w, !seesTenants(r)) })
 }
 
+func (p *Page) serve(w http.ResponseWriter, hidesTenants bool) {
+	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+	_, _ = w.Write(p.write(nil, hidesTenants)) // Write fails only if the client is gone.
+}
+
+// tenantLabel is the name of every label whose value names tenants.
+const tenantLabel = "tenant"
+
 // Writer gathers the samples of one scrape, in any order, and groups them by family.
-type Writer struct{ families map[string]*family }
+type Writer struct {
+	families     map[string]*family
+	hidesTenants bool // hidesTenants drops the samples that have the tenantLabel.
+}
 
 // Gauge writes a value that can go up and down. Labels have the form NAME="VALUE".
 func (w *Writer) Gauge(name, help string, value float64, labels ...string) {
@@ -93,7 +109,7 @@ func (w *Writer) seconds(name, help string, value float64, labels ...string) {
 func (w *Writer) family(name, kind, help string) *family {
 	f := w.families[name]
 	if f == nil {
-		f = &family{name: name}
+		f = &family{name: name, hidesTenants: w.hidesTenants}
 		fmt.Fprintf(f, "# HELP %s %s\n# TYPE %s %s\n", name, help, name, kind)
 		w.families[name] = f
 	}
@@ -102,7 +118,8 @@ func (w *Writer) family(name, kind, help string) *family {
 
 // family is the text of a Prometheus metric family: the help, the type, and all samples of one name.
 type family struct {
-	name string
+	name         string
+	hidesTenants bool
 	bytes.Buffer
 }
 
@@ -110,6 +127,9 @@ type family struct {
 func (f *family) sample(suffix string, value any, labels ...string) {
 	if len(labels) > 0 {
 		suffix += "{" + strings.Join(labels, ",") + "}"
+	}
+	if f.hidesTenants && strings.Contains(suffix, tenantLabel+`="`) {
+		return
 	}
 	fmt.Fprintln(f, f.name+suffix, value)
 }

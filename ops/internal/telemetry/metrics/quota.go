@@ -20,7 +20,7 @@ const maxQuotas = maxTenants
 func (p *Page) Quotas(read func(n int) []Quota) {
 	p.Collect(func(w *Writer) {
 		for _, q := range read(maxQuotas) {
-			tenant := label("tenant", q.Tenant)
+			tenant := label(tenantLabel, q.Tenant)
 			w.Gauge("coordinator_tenant_stored_bytes",
 				"Bytes of the keys and values of a tenant with a quota. "+
 					"Only tenants that have written since the start are listed, at most the 100 fullest.",

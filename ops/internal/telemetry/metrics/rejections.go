@@ -1,6 +1,8 @@
 package metrics
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/pairdb/coordinator/rpc/collection"
@@ -28,14 +30,19 @@ func (p *Page) Rejections(c *rejections.Counter) {
 		})
 }
 
-// LargeCollections adds a gauge with the member counts of the largest collections that were written recently.
+// LargeCollections adds a gauge with the member count of each tenant's largest collection that was written recently.
+// It names no key, because the role monitor must see none.
 func (p *Page) LargeCollections(c *collection.Census) {
 	p.Collect(func(w *Writer) {
+		largest := map[string]int{}
 		for _, l := range c.Large() {
+			labels := label(tenantLabel, l.Tenant) + "," + label("database", strconv.Itoa(l.Database))
+			largest[labels] = max(largest[labels], l.Members)
+		}
+		for _, labels := range slices.Sorted(maps.Keys(largest)) {
 			w.Gauge("coordinator_large_collection_members",
-				"Members of the largest collections with at least 4096 members that were written within the last hour.",
-				float64(l.Members),
-				label("tenant", l.Tenant), label("database", strconv.Itoa(l.Database)), label("key", l.Key))
+				"Members of the largest collection with at least 4096 members that was written within the last hour.",
+				float64(largest[labels]), labels)
 		}
 	})
 }

@@ -203,7 +203,7 @@ func (s *Set) writeTenants(w *Writer) {
 	requests := w.family("coordinator_tenant_requests_total", "counter",
 		"Reads and writes by tenant. Only the busiest 100 are listed, the rest is counted as other.")
 	s.tenants.each(func(id string, t *Tenant) {
-		tenant := label("tenant", id)
+		tenant := label(tenantLabel, id)
 		requests.sample("", t.read.Get(), tenant, `operation="read"`)
 		requests.sample("", t.written.Get(), tenant, `operation="write"`)
 		w.Counter("coordinator_tenant_failures_total",

@@ -27,7 +27,7 @@ func startNode(c *harness.Cluster, i int) {
 func metric(t *testing.T, c *harness.Cluster, name, label string) (sum int) {
 	t.Helper()
 	for _, p := range c.Coordinators {
-		_, page := harness.HTTPGet(t, "http://"+p.Ops+"/metrics")
+		_, page := harness.HTTPGetAs(t, c.Token, "http://"+p.Ops+"/metrics")
 		for line := range strings.Lines(page) {
 			if strings.HasPrefix(line, name+"{") && strings.Contains(line, strconv.Quote(label)) {
 				value, err := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndex(line, " "):]), 64)

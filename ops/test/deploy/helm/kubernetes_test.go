@@ -22,6 +22,7 @@ func TestOnKubernetes(t *testing.T) {
 		"one-machine":    testOneMachine,
 		"real-program":   testRealProgram,
 		"nightly":        testNightlyBackupStays,
+		"records":        testIdempotencyStoreStays,
 		"combined":       testCombined,
 		"kubectl-scale":  testUpgradeAfterKubectlScale,
 		"drain-separate": func(n *namespace) { testDrain(n, separate) },
@@ -148,6 +149,18 @@ spec: {storageClassName: local, capacity: {storage: 4Gi}, accessModes: [ReadWrit
 	for _, claim := range fetch[corev1.PersistentVolumeClaimList](n, "persistentvolumeclaims").Items {
 		if size := claim.Spec.Resources.Requests.Storage().String(); size != "8Gi" {
 			t.Errorf("%s asks for %s", claim.Name, size)
+		}
+	}
+}
+
+// An upgrade keeps the store that has the records, although the values do not name it.
+func testIdempotencyStoreStays(n *namespace) {
+	for release, store := range map[string]string{"old": "redis", "new": "cluster"} {
+		must.Succeed(n.t, n.upgrade(release, fmt.Sprintf("stores: {idempotency: %s}", store)))
+		must.Succeed(n.t, n.upgrade(release, "stores: {idempotency: ''}", "--no-hooks"))
+		text := fetch[corev1.ConfigMap](n, "configmaps/"+release+"-coordinator").Data["coordinator.hcl"]
+		if !strings.Contains(text, fmt.Sprintf("idempotency %q", store)) {
+			n.t.Errorf("the release %s has left the store %s:\n%s", release, store, text)
 		}
 	}
 }

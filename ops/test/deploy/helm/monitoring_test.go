@@ -132,3 +132,17 @@ func TestOpsPortWithTLS(t *testing.T) {
 		}
 	}
 }
+
+func TestPrometheusGetsTheTokenOfAMonitor(t *testing.T) {
+	for _, tls := range []bool{false, true} {
+		all := render(t, fmt.Sprintf("%s\ntls: {ops: %t}", allMonitoring, tls))
+		endpoints := get[*monitoringv1.ServiceMonitor](t, all, "ServiceMonitor/monitoring").Spec.Endpoints
+		given := endpoints[len(endpoints)-1].Authorization
+		if given == nil || given.Credentials.Name != "db" || given.Credentials.Key != "monitor.token" {
+			t.Errorf("with tls.ops %t, the coordinators are scraped with %+v", tls, given)
+		}
+		if tls && endpoints[0].Authorization != nil {
+			t.Error("the token is sent without TLS, although only storage nodes lack it")
+		}
+	}
+}

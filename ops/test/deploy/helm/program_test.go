@@ -222,7 +222,7 @@ func (r *running) checkExpiries() {
 		{storage, `storage_certificate_expiry_time_seconds{file=".*/storage.pem"}`, 365 * day},
 		{storage, `storage_certificate_expiry_time_seconds{file=".*/ca.pem"}`, 3650 * day},
 	} {
-		_, page := harness.HTTPGet(r.t, "http://"+want.of.Ops+"/metrics")
+		_, page := harness.HTTPGetAs(r.t, r.admin.Token, "http://"+want.of.Ops+"/metrics")
 		found := regexp.MustCompile(`(?m)^`+want.sample+` (\S+)$`).FindAllStringSubmatch(page, -1)
 		if len(found) != 1 {
 			r.t.Errorf("%s has the samples %q", want.sample, found)

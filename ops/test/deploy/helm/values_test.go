@@ -60,6 +60,7 @@ func TestValuesReachTheirObjects(t *testing.T) {
 	all := render(t, `
 image: registry.example.com/pairdb:1
 secret: mine
+stores: {idempotency: redis}
 env: {DATABASE_HOST: db, DATABASE_PORT: 6432, LARGE: 10000000, REDIS_PASSWORD: {secretKeyRef: {name: other, key: k}}}
 config: "node_id = \"auto\" # {{ mine }}"
 coordinator: {minReplicas: 3, maxReplicas: 4, files: [jwks.json], resources: {limits: {memory: 3Gi}}}
@@ -212,11 +213,14 @@ func TestProgramAcceptsEveryConfiguration(t *testing.T) {
 	trial, err := os.ReadFile(chart + "/values-trial.yaml")
 	must.Succeed(t, err)
 	for values, want := range map[string]string{
-		string(trial):                          `idempotency "cluster"`,
-		"stores: {postgresCA: postgres.pem}":   "/postgres.pem",
-		"stores: {redisCA: redis.pem}":         "/redis.pem",
-		"service: {redis: false, http: false}": "}\n\nstorage {",
-		`auth: 'jwt { jwks_file = "jwks" }'`:   "jwks_file",
+		string(trial):                        `idempotency "cluster"`,
+		"stores: {postgresCA: postgres.pem}": "/postgres.pem",
+		"stores: {}":                         `idempotency "cluster"`,
+		"env: {REDIS_HOST: cache}":           `idempotency "redis"`,
+		"stores: {idempotency: redis, redisMayLoseRecords: true}": "may_lose_records = true",
+		"stores: {redisCA: redis.pem}":                            "/redis.pem",
+		"service: {redis: false, http: false}":                    "}\n\nstorage {",
+		`auth: 'jwt { jwks_file = "jwks" }'`:                      "jwks_file",
 
 		`extraConfig: 'storage_node "db-storage-1" { address = "own:1" }'`: "db-storage-2.db-storage.pairdb.svc:7000",
 	} {

@@ -52,11 +52,20 @@ func InfoOf(err error) (reason, outcome string) {
 // HTTPGet returns the status code and the body of a response.
 func HTTPGet(t *testing.T, url string) (int, string) {
 	t.Helper()
+	return HTTPGetAs(t, "", url)
+}
+
+// HTTPGetAs is HTTPGet with a token, which may be empty.
+func HTTPGetAs(t *testing.T, token, url string) (int, string) {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {

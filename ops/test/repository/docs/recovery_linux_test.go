@@ -61,7 +61,7 @@ func TestDocumentedRecoveryOfEverything(t *testing.T) {
 	t.Parallel()
 	steps := recoverySteps(t)
 	output := deploy(t, loseEverything(t),
-		[]string{`rm -r authority hosts ca.pem admin.token pairdb.env; unset "${!COORDINATOR_@}"`},
+		[]string{`rm -r authority hosts ca.pem {admin,monitor}.token pairdb.env; unset "${!COORDINATOR_@}"`},
 		codeLines(steps[0]), codeLines(steps[1]),
 		deployAsFarAs(t, steps[2]), codeLines(steps[2]),
 		codeLines(steps[3]), codeLines(steps[4]),
