@@ -12,6 +12,10 @@ const DefaultIdempotencyTTL = 24 * time.Hour
 var ErrOtherGrant error = refusedRetry("a transaction with this idempotency key has run on these keys already, " +
 	"under a token with another grant; retry with a token for that grant to get its response")
 
+// ErrUndone refuses a retry whose first attempt lies in one of the tenant's UndonePeriods.
+var ErrUndone error = refusedRetry("the request with this idempotency key ran in a period that an undo has taken " +
+	"back; read its keys, and if it is still needed, send it with a new idempotency key")
+
 // refusedRetry is an ErrIdempotencyConflict for a request that may well be the same as the earlier one.
 type refusedRetry string
 

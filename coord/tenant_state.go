@@ -10,8 +10,10 @@ import (
 // The metadata store and the storage nodes keep it as JSON, so a further field needs no migration.
 type TenantState struct {
 	// Closed refuses the requests of clients with ErrTenantClosed (see guard.Open).
-	Closed  bool         `json:"closed,omitempty"`
-	Restore RestoreState `json:"restore,omitzero"`
+	Closed bool `json:"closed,omitempty"`
+	// ClosedForUndo names the undo that is the reason for Closed, or is empty. A repetition of it opens the tenant.
+	ClosedForUndo string       `json:"closed_for_undo,omitempty"`
+	Restore       RestoreState `json:"restore,omitzero"`
 	// Undone has the periods of the latest undos. Unused elements are zero.
 	Undone UndonePeriods `json:"undone,omitzero"`
 }
@@ -67,6 +69,7 @@ func (u *UndonePeriods) add(p UndonePeriod, now time.Time) {
 // StateChange contains new values of a TenantState. A nil field does not change.
 type StateChange struct {
 	Closed  *bool
+	ForUndo string // ForUndo names the undo that sets Closed, or is empty.
 	Restore *RestoreState
 	// Undone is added to the periods. The engine sets its field Until.
 	Undone *UndonePeriod
@@ -74,7 +77,9 @@ type StateChange struct {
 
 // Apply returns the changed state.
 func (c StateChange) Apply(s TenantState, now time.Time) TenantState {
-	if c.Closed != nil {
+	// A tenant that is closed for another reason, such as an interrupted restore, is not the undo's to open.
+	if c.Closed != nil && (!s.Closed || c.ForUndo == "") {
+		s.ClosedForUndo = c.ForUndo
 		s.Closed = *c.Closed
 		s.Restore.Reopens = false // Whoever has closed the tenant last decides when it opens.
 	}
@@ -83,6 +88,7 @@ func (c StateChange) Apply(s TenantState, now time.Time) TenantState {
 	}
 	if c.Restore != nil {
 		s.Restore = *c.Restore
+		s.ClosedForUndo = ""
 	}
 	if c.Undone != nil {
 		s.Undone.add(*c.Undone, now)

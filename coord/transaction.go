@@ -71,8 +71,8 @@ type TransactionRequest struct {
 	Guards []string
 	// TakesLocks rules out a commit in one round.
 	TakesLocks bool
-	// IgnoresFreeze is the same as in UpdateRequest.
-	IgnoresFreeze bool
+	// IgnoresFreeze and Uncharged are the same as in UpdateRequest. The values of Reads may be charged all the same.
+	IgnoresFreeze, Uncharged bool
 	// A non-nil Expected reports which undeclared keys do not count towards MaxUndeclaredKeys.
 	Expected func(key string) bool
 	// A non-nil Collected receives the total size of the values that the engine holds for Run, after each value.

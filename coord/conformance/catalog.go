@@ -124,7 +124,7 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 		PartitionBy: ring.ByTag, Frozen: true, Audit: true,
 		State: coord.TenantState{
 			Closed: true, Restore: coord.RestoreState{Origin: "o", Restored: "b1", Reopens: true},
-			Undone: coord.UndonePeriods{1: {From: 1, To: 2, Until: 3}},
+			Undone: coord.UndonePeriods{1: {From: 1, To: 2, Until: 3}}, ClosedForUndo: "u1",
 		},
 	}
 	want := []coord.TenantRecord{

@@ -43,12 +43,15 @@ or if somebody else wrote it afterwards.
 
 Without -subject, all keys of -tenant that differ between the two backups get
 their earlier content back, and those created in between are deleted. That also
-reverts good writes, unless -prefix or -keys excludes their keys.
+reverts good writes, unless -prefix or -keys excludes their keys. If a key may
+have been written between a backup and -from or -to, it only shows the plan.
 
 A key that was written again after the second backup is a conflict too. With any
 conflict, the exit code is 1, and only -skip-conflicts writes the tenant's other
-keys. With -subject, those whose transaction has a conflict are marked. An undo
-is not atomic. If it was interrupted, run the command again.
+keys. With -subject, those whose transaction has a conflict are marked.
+
+An undo of up to 1,000 keys is one transaction. A larger one closes the tenant
+until it is done. If it was interrupted, run the command again.
 
 With -json, each key gets a line, which -keys accepts. That of a conflict has
 the current value and the last good one. Of single files, name both backups, all
@@ -176,6 +179,8 @@ func (g *undoCommand) failure(r *undo.Report) error {
 		switch {
 		case t.Err != nil:
 			problem = "failed"
+		case t.Outside > 0 && !g.opts.Plan:
+			problem = "-from and -to are not the times of the two backups; nothing was written"
 		case t.Counts[undo.ActionConflict] == 0:
 			continue
 		case t.Applied:

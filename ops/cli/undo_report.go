@@ -9,7 +9,6 @@ import (
 
 	"github.com/urfave/cli/v3"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/human"
@@ -137,6 +136,13 @@ func (g *undoCommand) formatTornCounts(t *undo.Result) string {
 func (g *undoCommand) warnings(r *undo.Report) (warnings []string) {
 	warn := func(format string, args ...any) { warnings = append(warnings, fmt.Sprintf(format, args...)) }
 	subject := human.Text(g.opts.Subject)
+	for _, t := range r.Tenants {
+		if t.Outside > 0 {
+			warn("The undo could also take back writes from before -from or after -to, in %s. To accept that, "+
+				"give the times of the two backups: -from %s -to %s",
+				human.Count(t.Outside, "key"), archive.FormatMoment(r.From), archive.FormatMoment(r.To))
+		}
+	}
 	if len(r.Holes) > 0 {
 		warn("The period has %s. The undo may miss writes of %s in a gap. It may also overwrite a good write in a "+
 			"gap that no backup holds: %s.",
@@ -164,10 +170,8 @@ func (g *undoCommand) warnings(r *undo.Report) (warnings []string) {
 	}
 
 	if slices.ContainsFunc(r.Tenants, func(t *undo.Result) bool { return t.Applied }) {
-		warn("A request of this period that is repeated with its old idempotency key will succeed, but store nothing. "+
-			"That lasts until %s with the default idempotency ttl of %.0fh, and otherwise for your ttl after the "+
-			"second backup. Give repeated requests new idempotency keys.",
-			human.Time(r.To.Add(coord.DefaultIdempotencyTTL+time.Second).Unix()), coord.DefaultIdempotencyTTL.Hours())
+		warn("A request of this period that is repeated with its old idempotency key now fails. " +
+			"Give repeated requests new idempotency keys.")
 	}
 	return warnings
 }

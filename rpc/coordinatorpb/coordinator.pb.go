@@ -216,7 +216,7 @@ func (x UndoChangesResponse_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UndoChangesResponse_Outcome.Descriptor instead.
 func (UndoChangesResponse_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{163, 0}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{164, 0}
 }
 
 type VectorClockEntry struct {
@@ -6244,14 +6244,15 @@ type GetTenantResponse struct {
 	CreatedAt         int64                  `protobuf:"varint,4,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	UpdatedAt         int64                  `protobuf:"varint,5,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
 	ErrorMessage      string                 `protobuf:"bytes,6,opt,name=error_message,json=errorMessage,proto3" json:"error_message,omitempty"`
-	Keyspace          string                 `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                                 // opaque; differs from those of the cluster's earlier tenants with this id
-	StoredBytes       *int64                 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"` // of keys and values; only with include_sizes, and if enough storage nodes respond
-	PartitionBy       string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`        // key, tag or tenant
-	Frozen            bool                   `protobuf:"varint,10,opt,name=frozen,proto3" json:"frozen,omitempty"`                                   // the writes of clients fail with TENANT_FROZEN
-	Audit             bool                   `protobuf:"varint,11,opt,name=audit,proto3" json:"audit,omitempty"`                                     // writes and refusals are in the audit log
-	Limits            *TenantLimits          `protobuf:"bytes,12,opt,name=limits,proto3,oneof" json:"limits,omitempty"`                              // the tenant's own; only with include_limits
-	Closed            bool                   `protobuf:"varint,13,opt,name=closed,proto3" json:"closed,omitempty"`                                   // the requests of clients fail with TENANT_CLOSED
-	Restore           *RestoreState          `protobuf:"bytes,14,opt,name=restore,proto3" json:"restore,omitempty"`                                  // absent unless a restore has written to the tenant
+	Keyspace          string                 `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                                   // opaque; differs from those of the cluster's earlier tenants with this id
+	StoredBytes       *int64                 `protobuf:"varint,8,opt,name=stored_bytes,json=storedBytes,proto3,oneof" json:"stored_bytes,omitempty"`   // of keys and values; only with include_sizes, and if enough storage nodes respond
+	PartitionBy       string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"`          // key, tag or tenant
+	Frozen            bool                   `protobuf:"varint,10,opt,name=frozen,proto3" json:"frozen,omitempty"`                                     // the writes of clients fail with TENANT_FROZEN
+	Audit             bool                   `protobuf:"varint,11,opt,name=audit,proto3" json:"audit,omitempty"`                                       // writes and refusals are in the audit log
+	Limits            *TenantLimits          `protobuf:"bytes,12,opt,name=limits,proto3,oneof" json:"limits,omitempty"`                                // the tenant's own; only with include_limits
+	Closed            bool                   `protobuf:"varint,13,opt,name=closed,proto3" json:"closed,omitempty"`                                     // the requests of clients fail with TENANT_CLOSED
+	Restore           *RestoreState          `protobuf:"bytes,14,opt,name=restore,proto3" json:"restore,omitempty"`                                    // absent unless a restore has written to the tenant
+	ClosedForUndo     string                 `protobuf:"bytes,15,opt,name=closed_for_undo,json=closedForUndo,proto3" json:"closed_for_undo,omitempty"` // the id of the undo that has closed the tenant, and will open it, or empty
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6382,6 +6383,13 @@ func (x *GetTenantResponse) GetRestore() *RestoreState {
 		return x.Restore
 	}
 	return nil
+}
+
+func (x *GetTenantResponse) GetClosedForUndo() string {
+	if x != nil {
+		return x.ClosedForUndo
+	}
+	return ""
 }
 
 type ListHotKeysRequest struct {
@@ -7422,9 +7430,10 @@ type SetTenantRequest struct {
 	// A closed tenant refuses requests for its keys and leases, unless their token has the role admin. The call returns
 	// once no refused caller's write can succeed any more. This field and the next two need cluster version 8.
 	Closed        *bool         `protobuf:"varint,4,opt,name=closed,proto3,oneof" json:"closed,omitempty"`
-	Restore       *RestoreState `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`   // replaces the whole state
-	Undone        *UndonePeriod `protobuf:"bytes,6,opt,name=undone,proto3" json:"undone,omitempty"`     // an undo adds it; it is remembered for as long as an idempotency record
-	Keyspace      string        `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"` // that of GetTenant, so that a later tenant with the same id does not change; empty: any
+	Restore       *RestoreState `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`                // replaces the whole state
+	Undone        *UndonePeriod `protobuf:"bytes,6,opt,name=undone,proto3" json:"undone,omitempty"`                  // an undo adds it; it is remembered for as long as an idempotency record
+	Keyspace      string        `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`              // that of GetTenant, so that a later tenant with the same id does not change; empty: any
+	ForUndo       string        `protobuf:"bytes,8,opt,name=for_undo,json=forUndo,proto3" json:"for_undo,omitempty"` // with closed: the id of the undo that closes the tenant; ignored if it is closed already
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7504,6 +7513,13 @@ func (x *SetTenantRequest) GetUndone() *UndonePeriod {
 func (x *SetTenantRequest) GetKeyspace() string {
 	if x != nil {
 		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *SetTenantRequest) GetForUndo() string {
+	if x != nil {
+		return x.ForUndo
 	}
 	return ""
 }
@@ -12508,6 +12524,7 @@ type UndoChangesRequest struct {
 	Changes       []*UndoChange          `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`                                // at most 1000, of different keys
 	Plan          bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                                     // change nothing, and return what would happen
 	WithContents  bool                   `protobuf:"varint,5,opt,name=with_contents,json=withContents,proto3" json:"with_contents,omitempty"` // also return what the keys hold now; needs plan, and at most 32 changes
+	Transaction   *UndoTransaction       `protobuf:"bytes,6,opt,name=transaction,proto3" json:"transaction,omitempty"`                        // change all keys at one moment; excludes plan, and needs cluster version 8
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12577,6 +12594,66 @@ func (x *UndoChangesRequest) GetWithContents() bool {
 	return false
 }
 
+func (x *UndoChangesRequest) GetTransaction() *UndoTransaction {
+	if x != nil {
+		return x.Transaction
+	}
+	return nil
+}
+
+// UndoTransaction makes one transaction of an UndoChangesRequest.
+type UndoTransaction struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	IdempotencyKey string                 `protobuf:"bytes,1,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // random, and required
+	SkipConflicts  bool                   `protobuf:"varint,2,opt,name=skip_conflicts,json=skipConflicts,proto3" json:"skip_conflicts,omitempty"`   // change the other keys although some have OUTCOME_CONFLICT or OUTCOME_NOT_UNIQUE
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *UndoTransaction) Reset() {
+	*x = UndoTransaction{}
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[162]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UndoTransaction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UndoTransaction) ProtoMessage() {}
+
+func (x *UndoTransaction) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[162]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UndoTransaction.ProtoReflect.Descriptor instead.
+func (*UndoTransaction) Descriptor() ([]byte, []int) {
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{162}
+}
+
+func (x *UndoTransaction) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
+func (x *UndoTransaction) GetSkipConflicts() bool {
+	if x != nil {
+		return x.SkipConflicts
+	}
+	return false
+}
+
 // UndoContent is what a key holds now.
 type UndoContent struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -12591,7 +12668,7 @@ type UndoContent struct {
 
 func (x *UndoContent) Reset() {
 	*x = UndoContent{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[162]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12603,7 +12680,7 @@ func (x *UndoContent) String() string {
 func (*UndoContent) ProtoMessage() {}
 
 func (x *UndoContent) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[162]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12616,7 +12693,7 @@ func (x *UndoContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoContent.ProtoReflect.Descriptor instead.
 func (*UndoContent) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{162}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *UndoContent) GetExists() bool {
@@ -12659,13 +12736,15 @@ type UndoChangesResponse struct {
 	Outcomes []UndoChangesResponse_Outcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=pairdb.coordinator.v1.UndoChangesResponse_Outcome" json:"outcomes,omitempty"` // one for each change, in the same order
 	// With with_contents, the first change has a content, and so do as many of the next as fit into 1 MiB.
 	Contents      []*UndoContent `protobuf:"bytes,2,rep,name=contents,proto3" json:"contents,omitempty"`
+	Withheld      bool           `protobuf:"varint,3,opt,name=withheld,proto3" json:"withheld,omitempty"`                 // A conflict has kept the transaction from changing any key. The outcomes are those of a plan.
+	TooLarge      bool           `protobuf:"varint,4,opt,name=too_large,json=tooLarge,proto3" json:"too_large,omitempty"` // The changes do not fit into one transaction. No key has changed, and there are no outcomes.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UndoChangesResponse) Reset() {
 	*x = UndoChangesResponse{}
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[163]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12677,7 +12756,7 @@ func (x *UndoChangesResponse) String() string {
 func (*UndoChangesResponse) ProtoMessage() {}
 
 func (x *UndoChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinatorpb_coordinator_proto_msgTypes[163]
+	mi := &file_coordinatorpb_coordinator_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12690,7 +12769,7 @@ func (x *UndoChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoChangesResponse.ProtoReflect.Descriptor instead.
 func (*UndoChangesResponse) Descriptor() ([]byte, []int) {
-	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{163}
+	return file_coordinatorpb_coordinator_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *UndoChangesResponse) GetOutcomes() []UndoChangesResponse_Outcome {
@@ -12705,6 +12784,20 @@ func (x *UndoChangesResponse) GetContents() []*UndoContent {
 		return x.Contents
 	}
 	return nil
+}
+
+func (x *UndoChangesResponse) GetWithheld() bool {
+	if x != nil {
+		return x.Withheld
+	}
+	return false
+}
+
+func (x *UndoChangesResponse) GetTooLarge() bool {
+	if x != nil {
+		return x.TooLarge
+	}
+	return false
 }
 
 var File_coordinatorpb_coordinator_proto protoreflect.FileDescriptor
@@ -13262,7 +13355,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"updated_at\x18\x06 \x01(\x03R\tupdatedAt\x12#\n" +
 	"\rerror_message\x18\a \x01(\tR\ferrorMessage\"/\n" +
 	"\x10GetTenantRequest\x12\x1b\n" +
-	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xa6\x04\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xce\x04\n" +
 	"\x11GetTenantResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12-\n" +
@@ -13280,7 +13373,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05audit\x18\v \x01(\bR\x05audit\x12@\n" +
 	"\x06limits\x18\f \x01(\v2#.pairdb.coordinator.v1.TenantLimitsH\x01R\x06limits\x88\x01\x01\x12\x16\n" +
 	"\x06closed\x18\r \x01(\bR\x06closed\x12=\n" +
-	"\arestore\x18\x0e \x01(\v2#.pairdb.coordinator.v1.RestoreStateR\arestoreB\x0f\n" +
+	"\arestore\x18\x0e \x01(\v2#.pairdb.coordinator.v1.RestoreStateR\arestore\x12&\n" +
+	"\x0fclosed_for_undo\x18\x0f \x01(\tR\rclosedForUndoB\x0f\n" +
 	"\r_stored_bytesB\t\n" +
 	"\a_limits\"I\n" +
 	"\x12ListHotKeysRequest\x12\x1b\n" +
@@ -13357,7 +13451,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x125\n" +
 	"\x03set\x18\x03 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\x03set\x12>\n" +
-	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"\xbc\x02\n" +
+	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"\xd7\x02\n" +
 	"\x10SetTenantRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x1b\n" +
 	"\x06frozen\x18\x02 \x01(\bH\x00R\x06frozen\x88\x01\x01\x12\x19\n" +
@@ -13365,7 +13459,8 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x06closed\x18\x04 \x01(\bH\x02R\x06closed\x88\x01\x01\x12=\n" +
 	"\arestore\x18\x05 \x01(\v2#.pairdb.coordinator.v1.RestoreStateR\arestore\x12;\n" +
 	"\x06undone\x18\x06 \x01(\v2#.pairdb.coordinator.v1.UndonePeriodR\x06undone\x12\x1a\n" +
-	"\bkeyspace\x18\a \x01(\tR\bkeyspaceB\t\n" +
+	"\bkeyspace\x18\a \x01(\tR\bkeyspace\x12\x19\n" +
+	"\bfor_undo\x18\b \x01(\tR\aforUndoB\t\n" +
 	"\a_frozenB\b\n" +
 	"\x06_auditB\t\n" +
 	"\a_closed\"\xa5\x01\n" +
@@ -13786,22 +13881,28 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\ato_head\x18\x04 \x01(\fR\x06toHead\x12!\n" +
 	"\fto_undecided\x18\x05 \x01(\bR\vtoUndecided\x12\x1b\n" +
 	"\tto_sha256\x18\x06 \x01(\fR\btoSha256\x12\x12\n" +
-	"\x04keep\x18\a \x01(\bR\x04keep\"\xc3\x01\n" +
+	"\x04keep\x18\a \x01(\bR\x04keep\"\x8d\x02\n" +
 	"\x12UndoChangesRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12;\n" +
 	"\achanges\x18\x03 \x03(\v2!.pairdb.coordinator.v1.UndoChangeR\achanges\x12\x12\n" +
 	"\x04plan\x18\x04 \x01(\bR\x04plan\x12#\n" +
-	"\rwith_contents\x18\x05 \x01(\bR\fwithContents\"\x8d\x01\n" +
+	"\rwith_contents\x18\x05 \x01(\bR\fwithContents\x12H\n" +
+	"\vtransaction\x18\x06 \x01(\v2&.pairdb.coordinator.v1.UndoTransactionR\vtransaction\"a\n" +
+	"\x0fUndoTransaction\x12'\n" +
+	"\x0fidempotency_key\x18\x01 \x01(\tR\x0eidempotencyKey\x12%\n" +
+	"\x0eskip_conflicts\x18\x02 \x01(\bR\rskipConflicts\"\x8d\x01\n" +
 	"\vUndoContent\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\"\n" +
 	"\rexpires_at_ms\x18\x04 \x01(\x03R\vexpiresAtMs\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\tR\aversion\"\xbf\x02\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\"\xf8\x02\n" +
 	"\x13UndoChangesResponse\x12N\n" +
 	"\boutcomes\x18\x01 \x03(\x0e22.pairdb.coordinator.v1.UndoChangesResponse.OutcomeR\boutcomes\x12>\n" +
-	"\bcontents\x18\x02 \x03(\v2\".pairdb.coordinator.v1.UndoContentR\bcontents\"\x97\x01\n" +
+	"\bcontents\x18\x02 \x03(\v2\".pairdb.coordinator.v1.UndoContentR\bcontents\x12\x1a\n" +
+	"\bwithheld\x18\x03 \x01(\bR\bwithheld\x12\x1b\n" +
+	"\ttoo_large\x18\x04 \x01(\bR\btooLarge\"\x97\x01\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10OUTCOME_RESTORED\x10\x01\x12\x13\n" +
@@ -13886,7 +13987,7 @@ func file_coordinatorpb_coordinator_proto_rawDescGZIP() []byte {
 }
 
 var file_coordinatorpb_coordinator_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 166)
+var file_coordinatorpb_coordinator_proto_msgTypes = make([]protoimpl.MessageInfo, 167)
 var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(Step_Kind)(0),                          // 0: pairdb.coordinator.v1.Step.Kind
 	(PipelineOperation_Kind)(0),             // 1: pairdb.coordinator.v1.PipelineOperation.Kind
@@ -14053,10 +14154,11 @@ var file_coordinatorpb_coordinator_proto_goTypes = []any{
 	(*ImportVersionsResponse)(nil),          // 162: pairdb.coordinator.v1.ImportVersionsResponse
 	(*UndoChange)(nil),                      // 163: pairdb.coordinator.v1.UndoChange
 	(*UndoChangesRequest)(nil),              // 164: pairdb.coordinator.v1.UndoChangesRequest
-	(*UndoContent)(nil),                     // 165: pairdb.coordinator.v1.UndoContent
-	(*UndoChangesResponse)(nil),             // 166: pairdb.coordinator.v1.UndoChangesResponse
-	nil,                                     // 167: pairdb.coordinator.v1.StepResult.SumsEntry
-	nil,                                     // 168: pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
+	(*UndoTransaction)(nil),                 // 165: pairdb.coordinator.v1.UndoTransaction
+	(*UndoContent)(nil),                     // 166: pairdb.coordinator.v1.UndoContent
+	(*UndoChangesResponse)(nil),             // 167: pairdb.coordinator.v1.UndoChangesResponse
+	nil,                                     // 168: pairdb.coordinator.v1.StepResult.SumsEntry
+	nil,                                     // 169: pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
 }
 var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	3,   // 0: pairdb.coordinator.v1.VectorClock.entries:type_name -> pairdb.coordinator.v1.VectorClockEntry
@@ -14073,7 +14175,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	17,  // 11: pairdb.coordinator.v1.Step.range:type_name -> pairdb.coordinator.v1.KeyRange
 	21,  // 12: pairdb.coordinator.v1.TransactResponse.results:type_name -> pairdb.coordinator.v1.StepResult
 	18,  // 13: pairdb.coordinator.v1.StepResult.entries:type_name -> pairdb.coordinator.v1.RangeEntry
-	167, // 14: pairdb.coordinator.v1.StepResult.sums:type_name -> pairdb.coordinator.v1.StepResult.SumsEntry
+	168, // 14: pairdb.coordinator.v1.StepResult.sums:type_name -> pairdb.coordinator.v1.StepResult.SumsEntry
 	28,  // 15: pairdb.coordinator.v1.ListLeasesResponse.leases:type_name -> pairdb.coordinator.v1.HeldLease
 	28,  // 16: pairdb.coordinator.v1.GetLeaseResponse.lease:type_name -> pairdb.coordinator.v1.HeldLease
 	6,   // 17: pairdb.coordinator.v1.OperationStatus.current:type_name -> pairdb.coordinator.v1.CurrentValue
@@ -14111,7 +14213,7 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	62,  // 49: pairdb.coordinator.v1.ScanKeysResponse.values:type_name -> pairdb.coordinator.v1.ScannedValue
 	44,  // 50: pairdb.coordinator.v1.ScanKeysResponse.metadata:type_name -> pairdb.coordinator.v1.KeyMetadata
 	68,  // 51: pairdb.coordinator.v1.WatchKeysResponse.changes:type_name -> pairdb.coordinator.v1.KeyChange
-	168, // 52: pairdb.coordinator.v1.WatchTenantsRequest.resume_tokens:type_name -> pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
+	169, // 52: pairdb.coordinator.v1.WatchTenantsRequest.resume_tokens:type_name -> pairdb.coordinator.v1.WatchTenantsRequest.ResumeTokensEntry
 	65,  // 53: pairdb.coordinator.v1.WatchTenantsResponse.update:type_name -> pairdb.coordinator.v1.WatchKeysResponse
 	31,  // 54: pairdb.coordinator.v1.WatchTenantsResponse.error:type_name -> pairdb.coordinator.v1.OperationStatus
 	93,  // 55: pairdb.coordinator.v1.CreateTenantRequest.restore:type_name -> pairdb.coordinator.v1.RestoreState
@@ -14156,127 +14258,128 @@ var file_coordinatorpb_coordinator_proto_depIdxs = []int32{
 	156, // 94: pairdb.coordinator.v1.ExportVersionsResponse.verdicts:type_name -> pairdb.coordinator.v1.TransactionVerdict
 	150, // 95: pairdb.coordinator.v1.ImportVersionsRequest.versions:type_name -> pairdb.coordinator.v1.StoredVersion
 	163, // 96: pairdb.coordinator.v1.UndoChangesRequest.changes:type_name -> pairdb.coordinator.v1.UndoChange
-	2,   // 97: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
-	165, // 98: pairdb.coordinator.v1.UndoChangesResponse.contents:type_name -> pairdb.coordinator.v1.UndoContent
-	7,   // 99: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
-	9,   // 100: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
-	11,  // 101: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
-	13,  // 102: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
-	15,  // 103: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
-	22,  // 104: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
-	24,  // 105: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
-	26,  // 106: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
-	29,  // 107: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	29,  // 108: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
-	32,  // 109: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
-	36,  // 110: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
-	40,  // 111: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
-	43,  // 112: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
-	46,  // 113: pairdb.coordinator.v1.CoordinatorService.QueryKeys:input_type -> pairdb.coordinator.v1.QueryKeysRequest
-	75,  // 114: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
-	61,  // 115: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
-	64,  // 116: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
-	66,  // 117: pairdb.coordinator.v1.CoordinatorService.WatchTenants:input_type -> pairdb.coordinator.v1.WatchTenantsRequest
-	69,  // 118: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
-	71,  // 119: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
-	73,  // 120: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
-	78,  // 121: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
-	80,  // 122: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
-	82,  // 123: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
-	84,  // 124: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
-	88,  // 125: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
-	90,  // 126: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
-	92,  // 127: pairdb.coordinator.v1.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
-	52,  // 128: pairdb.coordinator.v1.CoordinatorService.CreateIndex:input_type -> pairdb.coordinator.v1.CreateIndexRequest
-	54,  // 129: pairdb.coordinator.v1.CoordinatorService.ListIndexes:input_type -> pairdb.coordinator.v1.ListIndexesRequest
-	56,  // 130: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:input_type -> pairdb.coordinator.v1.DeleteIndexRequest
-	58,  // 131: pairdb.coordinator.v1.CoordinatorService.EnforceUnique:input_type -> pairdb.coordinator.v1.EnforceUniqueRequest
-	96,  // 132: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
-	98,  // 133: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
-	107, // 134: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
-	112, // 135: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
-	110, // 136: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
-	100, // 137: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
-	103, // 138: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
-	105, // 139: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
-	116, // 140: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
-	115, // 141: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
-	124, // 142: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
-	122, // 143: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
-	126, // 144: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
-	132, // 145: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
-	135, // 146: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
-	138, // 147: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
-	140, // 148: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
-	143, // 149: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
-	151, // 150: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
-	154, // 151: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
-	157, // 152: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
-	159, // 153: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
-	161, // 154: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
-	164, // 155: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
-	8,   // 156: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
-	10,  // 157: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
-	12,  // 158: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
-	14,  // 159: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
-	20,  // 160: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
-	23,  // 161: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
-	25,  // 162: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
-	27,  // 163: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
-	30,  // 164: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	30,  // 165: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
-	34,  // 166: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
-	38,  // 167: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
-	41,  // 168: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
-	45,  // 169: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
-	47,  // 170: pairdb.coordinator.v1.CoordinatorService.QueryKeys:output_type -> pairdb.coordinator.v1.QueryKeysResponse
-	76,  // 171: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
-	63,  // 172: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
-	65,  // 173: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
-	67,  // 174: pairdb.coordinator.v1.CoordinatorService.WatchTenants:output_type -> pairdb.coordinator.v1.WatchTenantsResponse
-	70,  // 175: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
-	72,  // 176: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
-	74,  // 177: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
-	79,  // 178: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
-	81,  // 179: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
-	83,  // 180: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
-	85,  // 181: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
-	89,  // 182: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
-	91,  // 183: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
-	95,  // 184: pairdb.coordinator.v1.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
-	53,  // 185: pairdb.coordinator.v1.CoordinatorService.CreateIndex:output_type -> pairdb.coordinator.v1.CreateIndexResponse
-	55,  // 186: pairdb.coordinator.v1.CoordinatorService.ListIndexes:output_type -> pairdb.coordinator.v1.ListIndexesResponse
-	57,  // 187: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:output_type -> pairdb.coordinator.v1.DeleteIndexResponse
-	59,  // 188: pairdb.coordinator.v1.CoordinatorService.EnforceUnique:output_type -> pairdb.coordinator.v1.EnforceUniqueResponse
-	97,  // 189: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
-	99,  // 190: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
-	108, // 191: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
-	113, // 192: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
-	111, // 193: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
-	101, // 194: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
-	104, // 195: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
-	106, // 196: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
-	117, // 197: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
-	118, // 198: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
-	125, // 199: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
-	123, // 200: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
-	129, // 201: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
-	133, // 202: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
-	136, // 203: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
-	139, // 204: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
-	141, // 205: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
-	144, // 206: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
-	152, // 207: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
-	155, // 208: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
-	158, // 209: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
-	160, // 210: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
-	162, // 211: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
-	166, // 212: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
-	156, // [156:213] is the sub-list for method output_type
-	99,  // [99:156] is the sub-list for method input_type
-	99,  // [99:99] is the sub-list for extension type_name
-	99,  // [99:99] is the sub-list for extension extendee
-	0,   // [0:99] is the sub-list for field type_name
+	165, // 97: pairdb.coordinator.v1.UndoChangesRequest.transaction:type_name -> pairdb.coordinator.v1.UndoTransaction
+	2,   // 98: pairdb.coordinator.v1.UndoChangesResponse.outcomes:type_name -> pairdb.coordinator.v1.UndoChangesResponse.Outcome
+	166, // 99: pairdb.coordinator.v1.UndoChangesResponse.contents:type_name -> pairdb.coordinator.v1.UndoContent
+	7,   // 100: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:input_type -> pairdb.coordinator.v1.WriteKeyValueRequest
+	9,   // 101: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:input_type -> pairdb.coordinator.v1.ReadKeyValueRequest
+	11,  // 102: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:input_type -> pairdb.coordinator.v1.DeleteKeyValueRequest
+	13,  // 103: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:input_type -> pairdb.coordinator.v1.IncrementKeyValueRequest
+	15,  // 104: pairdb.coordinator.v1.CoordinatorService.Transact:input_type -> pairdb.coordinator.v1.TransactRequest
+	22,  // 105: pairdb.coordinator.v1.CoordinatorService.AcquireLease:input_type -> pairdb.coordinator.v1.AcquireLeaseRequest
+	24,  // 106: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:input_type -> pairdb.coordinator.v1.ReleaseLeaseRequest
+	26,  // 107: pairdb.coordinator.v1.CoordinatorService.ListLeases:input_type -> pairdb.coordinator.v1.ListLeasesRequest
+	29,  // 108: pairdb.coordinator.v1.CoordinatorService.GetLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	29,  // 109: pairdb.coordinator.v1.CoordinatorService.WatchLease:input_type -> pairdb.coordinator.v1.GetLeaseRequest
+	32,  // 110: pairdb.coordinator.v1.CoordinatorService.Pipeline:input_type -> pairdb.coordinator.v1.PipelineRequest
+	36,  // 111: pairdb.coordinator.v1.CoordinatorService.BatchWrite:input_type -> pairdb.coordinator.v1.BatchWriteRequest
+	40,  // 112: pairdb.coordinator.v1.CoordinatorService.BatchRead:input_type -> pairdb.coordinator.v1.BatchReadRequest
+	43,  // 113: pairdb.coordinator.v1.CoordinatorService.ListKeys:input_type -> pairdb.coordinator.v1.ListKeysRequest
+	46,  // 114: pairdb.coordinator.v1.CoordinatorService.QueryKeys:input_type -> pairdb.coordinator.v1.QueryKeysRequest
+	75,  // 115: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:input_type -> pairdb.coordinator.v1.ListHotKeysRequest
+	61,  // 116: pairdb.coordinator.v1.CoordinatorService.ScanKeys:input_type -> pairdb.coordinator.v1.ScanKeysRequest
+	64,  // 117: pairdb.coordinator.v1.CoordinatorService.WatchKeys:input_type -> pairdb.coordinator.v1.WatchKeysRequest
+	66,  // 118: pairdb.coordinator.v1.CoordinatorService.WatchTenants:input_type -> pairdb.coordinator.v1.WatchTenantsRequest
+	69,  // 119: pairdb.coordinator.v1.CoordinatorService.CreateTenant:input_type -> pairdb.coordinator.v1.CreateTenantRequest
+	71,  // 120: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:input_type -> pairdb.coordinator.v1.UpdateReplicationFactorRequest
+	73,  // 121: pairdb.coordinator.v1.CoordinatorService.GetTenant:input_type -> pairdb.coordinator.v1.GetTenantRequest
+	78,  // 122: pairdb.coordinator.v1.CoordinatorService.ListTenants:input_type -> pairdb.coordinator.v1.ListTenantsRequest
+	80,  // 123: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:input_type -> pairdb.coordinator.v1.DeleteTenantRequest
+	82,  // 124: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:input_type -> pairdb.coordinator.v1.RevokeTokensRequest
+	84,  // 125: pairdb.coordinator.v1.CoordinatorService.ListRevocations:input_type -> pairdb.coordinator.v1.ListRevocationsRequest
+	88,  // 126: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:input_type -> pairdb.coordinator.v1.GetTenantLimitsRequest
+	90,  // 127: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:input_type -> pairdb.coordinator.v1.SetTenantLimitsRequest
+	92,  // 128: pairdb.coordinator.v1.CoordinatorService.SetTenant:input_type -> pairdb.coordinator.v1.SetTenantRequest
+	52,  // 129: pairdb.coordinator.v1.CoordinatorService.CreateIndex:input_type -> pairdb.coordinator.v1.CreateIndexRequest
+	54,  // 130: pairdb.coordinator.v1.CoordinatorService.ListIndexes:input_type -> pairdb.coordinator.v1.ListIndexesRequest
+	56,  // 131: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:input_type -> pairdb.coordinator.v1.DeleteIndexRequest
+	58,  // 132: pairdb.coordinator.v1.CoordinatorService.EnforceUnique:input_type -> pairdb.coordinator.v1.EnforceUniqueRequest
+	96,  // 133: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:input_type -> pairdb.coordinator.v1.AddStorageNodeRequest
+	98,  // 134: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:input_type -> pairdb.coordinator.v1.RemoveStorageNodeRequest
+	107, // 135: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:input_type -> pairdb.coordinator.v1.ListStorageNodesRequest
+	112, // 136: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:input_type -> pairdb.coordinator.v1.AcceptOlderDisksRequest
+	110, // 137: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:input_type -> pairdb.coordinator.v1.RecoverMetadataRequest
+	100, // 138: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:input_type -> pairdb.coordinator.v1.GetMigrationStatusRequest
+	103, // 139: pairdb.coordinator.v1.CoordinatorService.ListMigrations:input_type -> pairdb.coordinator.v1.ListMigrationsRequest
+	105, // 140: pairdb.coordinator.v1.CoordinatorService.CancelMigration:input_type -> pairdb.coordinator.v1.CancelMigrationRequest
+	116, // 141: pairdb.coordinator.v1.CoordinatorService.ApplyZones:input_type -> pairdb.coordinator.v1.ApplyZonesRequest
+	115, // 142: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:input_type -> pairdb.coordinator.v1.PlanNodeChangeRequest
+	124, // 143: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:input_type -> pairdb.coordinator.v1.RepairReplicasRequest
+	122, // 144: pairdb.coordinator.v1.CoordinatorService.CompactNodes:input_type -> pairdb.coordinator.v1.CompactNodesRequest
+	126, // 145: pairdb.coordinator.v1.CoordinatorService.GetStatus:input_type -> pairdb.coordinator.v1.GetStatusRequest
+	132, // 146: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:input_type -> pairdb.coordinator.v1.ListCoordinatorsRequest
+	135, // 147: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:input_type -> pairdb.coordinator.v1.GetUpgradeStatusRequest
+	138, // 148: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:input_type -> pairdb.coordinator.v1.FinishUpgradeRequest
+	140, // 149: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:input_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreRequest
+	143, // 150: pairdb.coordinator.v1.CoordinatorService.Explain:input_type -> pairdb.coordinator.v1.ExplainRequest
+	151, // 151: pairdb.coordinator.v1.CoordinatorService.BeginBackup:input_type -> pairdb.coordinator.v1.BeginBackupRequest
+	154, // 152: pairdb.coordinator.v1.CoordinatorService.EndBackup:input_type -> pairdb.coordinator.v1.EndBackupRequest
+	157, // 153: pairdb.coordinator.v1.CoordinatorService.RecordBackup:input_type -> pairdb.coordinator.v1.RecordBackupRequest
+	159, // 154: pairdb.coordinator.v1.CoordinatorService.ExportVersions:input_type -> pairdb.coordinator.v1.ExportVersionsRequest
+	161, // 155: pairdb.coordinator.v1.CoordinatorService.ImportVersions:input_type -> pairdb.coordinator.v1.ImportVersionsRequest
+	164, // 156: pairdb.coordinator.v1.CoordinatorService.UndoChanges:input_type -> pairdb.coordinator.v1.UndoChangesRequest
+	8,   // 157: pairdb.coordinator.v1.CoordinatorService.WriteKeyValue:output_type -> pairdb.coordinator.v1.WriteKeyValueResponse
+	10,  // 158: pairdb.coordinator.v1.CoordinatorService.ReadKeyValue:output_type -> pairdb.coordinator.v1.ReadKeyValueResponse
+	12,  // 159: pairdb.coordinator.v1.CoordinatorService.DeleteKeyValue:output_type -> pairdb.coordinator.v1.DeleteKeyValueResponse
+	14,  // 160: pairdb.coordinator.v1.CoordinatorService.IncrementKeyValue:output_type -> pairdb.coordinator.v1.IncrementKeyValueResponse
+	20,  // 161: pairdb.coordinator.v1.CoordinatorService.Transact:output_type -> pairdb.coordinator.v1.TransactResponse
+	23,  // 162: pairdb.coordinator.v1.CoordinatorService.AcquireLease:output_type -> pairdb.coordinator.v1.AcquireLeaseResponse
+	25,  // 163: pairdb.coordinator.v1.CoordinatorService.ReleaseLease:output_type -> pairdb.coordinator.v1.ReleaseLeaseResponse
+	27,  // 164: pairdb.coordinator.v1.CoordinatorService.ListLeases:output_type -> pairdb.coordinator.v1.ListLeasesResponse
+	30,  // 165: pairdb.coordinator.v1.CoordinatorService.GetLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	30,  // 166: pairdb.coordinator.v1.CoordinatorService.WatchLease:output_type -> pairdb.coordinator.v1.GetLeaseResponse
+	34,  // 167: pairdb.coordinator.v1.CoordinatorService.Pipeline:output_type -> pairdb.coordinator.v1.PipelineResponse
+	38,  // 168: pairdb.coordinator.v1.CoordinatorService.BatchWrite:output_type -> pairdb.coordinator.v1.BatchWriteResponse
+	41,  // 169: pairdb.coordinator.v1.CoordinatorService.BatchRead:output_type -> pairdb.coordinator.v1.BatchReadResponse
+	45,  // 170: pairdb.coordinator.v1.CoordinatorService.ListKeys:output_type -> pairdb.coordinator.v1.ListKeysResponse
+	47,  // 171: pairdb.coordinator.v1.CoordinatorService.QueryKeys:output_type -> pairdb.coordinator.v1.QueryKeysResponse
+	76,  // 172: pairdb.coordinator.v1.CoordinatorService.ListHotKeys:output_type -> pairdb.coordinator.v1.ListHotKeysResponse
+	63,  // 173: pairdb.coordinator.v1.CoordinatorService.ScanKeys:output_type -> pairdb.coordinator.v1.ScanKeysResponse
+	65,  // 174: pairdb.coordinator.v1.CoordinatorService.WatchKeys:output_type -> pairdb.coordinator.v1.WatchKeysResponse
+	67,  // 175: pairdb.coordinator.v1.CoordinatorService.WatchTenants:output_type -> pairdb.coordinator.v1.WatchTenantsResponse
+	70,  // 176: pairdb.coordinator.v1.CoordinatorService.CreateTenant:output_type -> pairdb.coordinator.v1.CreateTenantResponse
+	72,  // 177: pairdb.coordinator.v1.CoordinatorService.UpdateReplicationFactor:output_type -> pairdb.coordinator.v1.UpdateReplicationFactorResponse
+	74,  // 178: pairdb.coordinator.v1.CoordinatorService.GetTenant:output_type -> pairdb.coordinator.v1.GetTenantResponse
+	79,  // 179: pairdb.coordinator.v1.CoordinatorService.ListTenants:output_type -> pairdb.coordinator.v1.ListTenantsResponse
+	81,  // 180: pairdb.coordinator.v1.CoordinatorService.DeleteTenant:output_type -> pairdb.coordinator.v1.DeleteTenantResponse
+	83,  // 181: pairdb.coordinator.v1.CoordinatorService.RevokeTokens:output_type -> pairdb.coordinator.v1.RevokeTokensResponse
+	85,  // 182: pairdb.coordinator.v1.CoordinatorService.ListRevocations:output_type -> pairdb.coordinator.v1.ListRevocationsResponse
+	89,  // 183: pairdb.coordinator.v1.CoordinatorService.GetTenantLimits:output_type -> pairdb.coordinator.v1.GetTenantLimitsResponse
+	91,  // 184: pairdb.coordinator.v1.CoordinatorService.SetTenantLimits:output_type -> pairdb.coordinator.v1.SetTenantLimitsResponse
+	95,  // 185: pairdb.coordinator.v1.CoordinatorService.SetTenant:output_type -> pairdb.coordinator.v1.SetTenantResponse
+	53,  // 186: pairdb.coordinator.v1.CoordinatorService.CreateIndex:output_type -> pairdb.coordinator.v1.CreateIndexResponse
+	55,  // 187: pairdb.coordinator.v1.CoordinatorService.ListIndexes:output_type -> pairdb.coordinator.v1.ListIndexesResponse
+	57,  // 188: pairdb.coordinator.v1.CoordinatorService.DeleteIndex:output_type -> pairdb.coordinator.v1.DeleteIndexResponse
+	59,  // 189: pairdb.coordinator.v1.CoordinatorService.EnforceUnique:output_type -> pairdb.coordinator.v1.EnforceUniqueResponse
+	97,  // 190: pairdb.coordinator.v1.CoordinatorService.AddStorageNode:output_type -> pairdb.coordinator.v1.AddStorageNodeResponse
+	99,  // 191: pairdb.coordinator.v1.CoordinatorService.RemoveStorageNode:output_type -> pairdb.coordinator.v1.RemoveStorageNodeResponse
+	108, // 192: pairdb.coordinator.v1.CoordinatorService.ListStorageNodes:output_type -> pairdb.coordinator.v1.ListStorageNodesResponse
+	113, // 193: pairdb.coordinator.v1.CoordinatorService.AcceptOlderDisks:output_type -> pairdb.coordinator.v1.AcceptOlderDisksResponse
+	111, // 194: pairdb.coordinator.v1.CoordinatorService.RecoverMetadata:output_type -> pairdb.coordinator.v1.RecoverMetadataResponse
+	101, // 195: pairdb.coordinator.v1.CoordinatorService.GetMigrationStatus:output_type -> pairdb.coordinator.v1.GetMigrationStatusResponse
+	104, // 196: pairdb.coordinator.v1.CoordinatorService.ListMigrations:output_type -> pairdb.coordinator.v1.ListMigrationsResponse
+	106, // 197: pairdb.coordinator.v1.CoordinatorService.CancelMigration:output_type -> pairdb.coordinator.v1.CancelMigrationResponse
+	117, // 198: pairdb.coordinator.v1.CoordinatorService.ApplyZones:output_type -> pairdb.coordinator.v1.ApplyZonesResponse
+	118, // 199: pairdb.coordinator.v1.CoordinatorService.PlanNodeChange:output_type -> pairdb.coordinator.v1.PlanNodeChangeResponse
+	125, // 200: pairdb.coordinator.v1.CoordinatorService.RepairReplicas:output_type -> pairdb.coordinator.v1.RepairReplicasResponse
+	123, // 201: pairdb.coordinator.v1.CoordinatorService.CompactNodes:output_type -> pairdb.coordinator.v1.CompactNodesResponse
+	129, // 202: pairdb.coordinator.v1.CoordinatorService.GetStatus:output_type -> pairdb.coordinator.v1.GetStatusResponse
+	133, // 203: pairdb.coordinator.v1.CoordinatorService.ListCoordinators:output_type -> pairdb.coordinator.v1.ListCoordinatorsResponse
+	136, // 204: pairdb.coordinator.v1.CoordinatorService.GetUpgradeStatus:output_type -> pairdb.coordinator.v1.GetUpgradeStatusResponse
+	139, // 205: pairdb.coordinator.v1.CoordinatorService.FinishUpgrade:output_type -> pairdb.coordinator.v1.FinishUpgradeResponse
+	141, // 206: pairdb.coordinator.v1.CoordinatorService.SwitchIdempotencyStore:output_type -> pairdb.coordinator.v1.SwitchIdempotencyStoreResponse
+	144, // 207: pairdb.coordinator.v1.CoordinatorService.Explain:output_type -> pairdb.coordinator.v1.ExplainResponse
+	152, // 208: pairdb.coordinator.v1.CoordinatorService.BeginBackup:output_type -> pairdb.coordinator.v1.BeginBackupResponse
+	155, // 209: pairdb.coordinator.v1.CoordinatorService.EndBackup:output_type -> pairdb.coordinator.v1.EndBackupResponse
+	158, // 210: pairdb.coordinator.v1.CoordinatorService.RecordBackup:output_type -> pairdb.coordinator.v1.RecordBackupResponse
+	160, // 211: pairdb.coordinator.v1.CoordinatorService.ExportVersions:output_type -> pairdb.coordinator.v1.ExportVersionsResponse
+	162, // 212: pairdb.coordinator.v1.CoordinatorService.ImportVersions:output_type -> pairdb.coordinator.v1.ImportVersionsResponse
+	167, // 213: pairdb.coordinator.v1.CoordinatorService.UndoChanges:output_type -> pairdb.coordinator.v1.UndoChangesResponse
+	157, // [157:214] is the sub-list for method output_type
+	100, // [100:157] is the sub-list for method input_type
+	100, // [100:100] is the sub-list for extension type_name
+	100, // [100:100] is the sub-list for extension extendee
+	0,   // [0:100] is the sub-list for field type_name
 }
 
 func init() { file_coordinatorpb_coordinator_proto_init() }
@@ -14311,7 +14414,7 @@ func file_coordinatorpb_coordinator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinatorpb_coordinator_proto_rawDesc), len(file_coordinatorpb_coordinator_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   166,
+			NumMessages:   167,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -259,8 +259,8 @@ type CoordinatorServiceClient interface {
 	// Close the tenant first, or a client's write can hide a version that arrives later.
 	ImportVersions(ctx context.Context, in *ImportVersionsRequest, opts ...grpc.CallOption) (*ImportVersionsResponse, error)
 	// UndoChanges gives keys their content from an earlier backup, as new versions, if they are still
-	// as in a later backup. Each key is decided atomically, but not the request. If it fails, some
-	// keys may have been written: send all of them again.
+	// as in a later backup. Each key is decided atomically, and with a transaction the whole request.
+	// If it fails, keys may have been written: send all of them again.
 	UndoChanges(ctx context.Context, in *UndoChangesRequest, opts ...grpc.CallOption) (*UndoChangesResponse, error)
 }
 
@@ -1077,8 +1077,8 @@ type CoordinatorServiceServer interface {
 	// Close the tenant first, or a client's write can hide a version that arrives later.
 	ImportVersions(context.Context, *ImportVersionsRequest) (*ImportVersionsResponse, error)
 	// UndoChanges gives keys their content from an earlier backup, as new versions, if they are still
-	// as in a later backup. Each key is decided atomically, but not the request. If it fails, some
-	// keys may have been written: send all of them again.
+	// as in a later backup. Each key is decided atomically, and with a transaction the whole request.
+	// If it fails, keys may have been written: send all of them again.
 	UndoChanges(context.Context, *UndoChangesRequest) (*UndoChangesResponse, error)
 }
 

@@ -25,6 +25,7 @@ func tenantMessage(r coord.TenantRecord) *storagepb.TenantRecord {
 		Since: r.Since, CreatedAt: r.CreatedAt, UpdatedAt: r.UpdatedAt, PartitionBy: uint32(r.PartitionBy),
 		Frozen: r.Frozen, Audit: r.Audit,
 		Closed: r.State.Closed, Restore: restoreMessage(r.State.Restore), Undone: undoneMessages(r.State.Undone),
+		ClosedForUndo:       r.State.ClosedForUndo,
 		OperationsPerSecond: r.Limits.OperationsPerSecond, BytesPerSecond: r.Limits.BytesPerSecond,
 		Concurrency: r.Limits.Concurrency, StoredBytes: r.Limits.StoredBytes,
 	}
@@ -35,7 +36,10 @@ func readTenant(m *storagepb.TenantRecord) coord.TenantRecord {
 		ID: strings.Clone(m.Id), Generation: m.Generation, Deleted: m.Deleted,
 		ReplicationFactor: int(m.ReplicationFactor), PartitionBy: ring.PartitionRule(m.PartitionBy),
 		Frozen: m.Frozen, Audit: m.Audit,
-		State: coord.TenantState{Closed: m.Closed, Restore: readRestore(m.Restore), Undone: readUndone(m.Undone)},
+		State: coord.TenantState{
+			Closed: m.Closed, ClosedForUndo: strings.Clone(m.ClosedForUndo),
+			Restore: readRestore(m.Restore), Undone: readUndone(m.Undone),
+		},
 		Since: m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,
 		Limits: coord.TenantLimits{
 			OperationsPerSecond: m.OperationsPerSecond, BytesPerSecond: m.BytesPerSecond,

@@ -46,6 +46,8 @@ type operationState struct {
 	fault   error   // fault is the panic that has ended the state machine, or nil (see step).
 
 	tenantID      string
+	undone        *coord.UndonePeriods // undone are the tenant's.
+	attempt       coord.AttemptID      // attempt is zero without an idempotency key.
 	key           string
 	deletes       bool // deletes is set if the write stores a tombstone.
 	dependsOnTime bool // dependsOnTime is set once the operation may set an expiry, or judge one.

@@ -138,6 +138,9 @@ func (o *operation) endStoreStep(
 		// The cluster may change its store at any time, but the further steps must go where the record is.
 		o.recordStore = store
 	}
+	if err == nil && o.wasUndone(&record) {
+		err = coord.Failed(coord.NotApplied, coord.ErrUndone)
+	}
 	if o.trace != nil {
 		o.traceStored(step, err)
 	}
@@ -151,6 +154,13 @@ func (o *operation) endStoreStep(
 		o.x.cluster.Report(context.Background(), "update an idempotency record", err)
 	}
 	o.leave()
+}
+
+// wasUndone reports whether a record is that of an earlier attempt, whose write an undo may have taken back. Its
+// response would acknowledge a write that is gone.
+func (o *operation) wasUndone(record *coord.IdempotencyRecord) bool {
+	earlier := record.State >= coord.RecordAssigned && record.Attempt != o.attempt
+	return earlier && o.undone.Covers(time.Unix(0, record.Version.Timestamp), o.x.cluster.Clock.Wall())
 }
 
 // reserveRecord reserves or finds the operation's idempotency record, and also returns the store that has it.
@@ -258,7 +268,6 @@ func (o *operation) newAttempt(idempotencyKey string, stamp coord.Stamp) coord.A
 	o.record = coord.IdempotentRequest{
 		Tenant: o.route.keyspace, Key: o.key, IdempotencyKey: idempotencyKey, Stamp: stamp,
 	}
-	var attempt coord.AttemptID
-	rand.Read(attempt[:])
-	return attempt
+	rand.Read(o.attempt[:])
+	return o.attempt
 }

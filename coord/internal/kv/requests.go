@@ -159,6 +159,7 @@ func (x *Executor) openAt(
 		o.callerDeadline = at
 	}
 	o.tenantID = t.ID
+	o.undone = &t.Undone
 	o.key = key
 
 	o.route.keyspace = t.Keyspace

@@ -29,6 +29,7 @@ type batch struct {
 	// expectsContention is set if an earlier batch had to wait for the keys.
 	expectsContention bool
 	lane              lane
+	uncharged         bool // uncharged is that of the only member.
 
 	// footprint has the keys for which other members wait, and is nil unless the queue lists the batch as running.
 	// queue.mu guards it.
@@ -138,6 +139,7 @@ func newBatch(q *queue, members []*member) *batch {
 		tenant:      q.tenant,
 		began:       time.Now(),
 		since:       members[0].since,
+		uncharged:   members[0].Uncharged,
 		members:     members,
 		memberEnded: make(chan struct{}, 1),
 		ranges:      rangesOf(members[0]), // A member with ranges is the only member of its batch.

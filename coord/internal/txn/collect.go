@@ -192,6 +192,7 @@ func (b *batch) startLock(k *key, to chan<- finding) {
 		Tenant:     b.tenant,
 		Key:        k.name,
 		Locking:    true,
+		Uncharged:  b.uncharged,
 		NeedsValue: true,
 		// Nodes forget a stamped receipt after its end. A later lock must fail, or a retry would take effect again.
 		Fence: coord.StampOf(k.name).End(),

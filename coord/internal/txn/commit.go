@@ -177,6 +177,7 @@ func (b *batch) storeCommit(ctx context.Context, value []byte, totals commitTota
 		Key:        b.attempt.record.key,
 		NeedsValue: true,
 		Prepaid:    totals.prepaidBytes,
+		Uncharged:  b.uncharged,
 		Joins:      coord.Invitation(id), // prepareCommit has begun the round.
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			// After an abort, some locks may be gone, and a commit would change only the other keys.
@@ -255,6 +256,7 @@ func (b *batch) release(changes map[string]coord.Mutation) {
 	}
 
 	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
+	unlocks.uncharged = b.uncharged
 	// The next lock of a key may share the unlock's round of Paxos, except after a claim. A claim ends only with the
 	// unlock, and would turn away a lock in the same round.
 	if !b.claims.keys {

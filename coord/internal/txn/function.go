@@ -216,7 +216,7 @@ func (d *decision) run(o *outcome) {
 			return
 		}
 		if lifetime.Holds(&stored) { // The request is a retry, and must not take effect again.
-			o.result, o.err = tx.answerRetry(name, &stored)
+			o.result, o.err = tx.answerRetry(name, &stored, d.now)
 			return
 		}
 	}
@@ -381,7 +381,10 @@ func (d *decision) addsData() bool {
 // followed by the response. A marker is committed likewise, and has only the fingerprint.
 
 // answerRetry returns the result of a request that has found its receipt, or else its marker, under a name.
-func (tx *member) answerRetry(name string, stored *coord.State) (coord.TransactionResult, error) {
+func (tx *member) answerRetry(name string, stored *coord.State, now time.Time) (coord.TransactionResult, error) {
+	if tx.undone.Covers(time.Unix(0, stored.Change.Timestamp), now) {
+		return coord.TransactionResult{}, coord.ErrUndone // The response would acknowledge changes that are gone.
+	}
 	if name == tx.marker {
 		return coord.TransactionResult{}, coord.ErrOtherGrant
 	}

@@ -29,6 +29,8 @@ type member struct {
 	receipt string        // receipt is the internal key that stores the response, or empty without an idempotency key.
 	marker  string        // marker is the internal key for the request's Marker, or empty.
 	refusal error         // refusal is why the member may not change keys, or nil.
+	// undone are the periods of the tenant.
+	undone *coord.UndonePeriods
 	// clientDeadline is set if the deadline is the client's, and clear if it is the coordinator's write timeout.
 	clientDeadline bool
 	obstacle       coord.CommitPath // obstacle is why the request needs locks, or coord.PathOneRound.
@@ -143,6 +145,9 @@ func (tx *member) setBatchLimit(limit int) {
 	tx.batchLimit = limit
 	if len(tx.Ranges) > 0 {
 		tx.batchLimit = 1 // A scan would not show the changes of other members.
+	}
+	if tx.Uncharged {
+		tx.batchLimit = 1 // Other members would not be charged either.
 	}
 }
 

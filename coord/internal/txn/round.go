@@ -180,7 +180,7 @@ func (b *batch) decideInRound(found []coord.State, now time.Time) *decision {
 		k.measure(&found[i])
 		bytes += len(found[i].Value)
 	}
-	b.m.store.Charge(b.tenant, bytes)
+	b.charge(bytes)
 
 	// See "Expiry" in the package comment. How far away the expiry is does not matter: an outage can delay any commit.
 	expiring := func(k *key) bool { return k.state.Exists && k.state.Expires != 0 && k.guardsOtherKeys() }
@@ -196,6 +196,13 @@ func (b *batch) decideInRound(found []coord.State, now time.Time) *decision {
 		return nil
 	}
 	return d
+}
+
+// charge bills the tenant for the values of a round.
+func (b *batch) charge(bytes int) {
+	if !b.uncharged {
+		b.m.store.Charge(b.tenant, bytes)
+	}
 }
 
 // guardsOtherKeys reports whether a member has this key and another one, and both are keys of the client.
@@ -245,7 +252,7 @@ func (b *batch) completeRound(d *decision, totals commitTotals, version coord.Ch
 	for _, change := range d.changes {
 		bytes += len(change.Value)
 	}
-	b.m.store.Charge(b.tenant, bytes-totals.prepaidBytes)
+	b.charge(bytes - totals.prepaidBytes)
 
 	report := d.newChangeReport()
 	for name := range report {

@@ -120,6 +120,7 @@ func (m *Manager) run(ctx context.Context, tx *member) error {
 		return err
 	}
 	tenant := permit.Tenant
+	tx.undone = &tenant.Undone
 	tx.placeReceipt(tenant.PartitionBy)
 	tx.declareGuards()
 	tx.chooseLane(permit.View, tenant, m.options.AlwaysLock)

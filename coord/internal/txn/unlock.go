@@ -28,6 +28,8 @@ type unlocks struct {
 	invites coord.Invitation
 	report  changeReport      // Only the owner of the transaction has a report.
 	results chan unlockResult // results receives the outcome of unlocking each key, and has room for all.
+
+	uncharged bool
 }
 
 type unlockResult struct {
@@ -58,7 +60,7 @@ func (u *unlocks) start(key string, try int) {
 	change := u.changes[key]
 	change.Unlock = true
 	req := coord.UpdateRequest{
-		Tenant: u.tenant, Key: key, Locking: true, Invites: u.invites,
+		Tenant: u.tenant, Key: key, Locking: true, Invites: u.invites, Uncharged: u.uncharged,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			// If the lock is gone, somebody else has unlocked the key, or a plain write has replaced the lock. Going on
 			// could undo a later write, or remove the next transaction's lock.

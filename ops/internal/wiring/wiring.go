@@ -29,7 +29,7 @@ func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 	return &admin.Engine{
 		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members,
 		Cluster: e.Cluster, Status: e, Backups: e.Backups, Indexes: e.Indexes, EnforceUnique: e.Unique.Enforce,
-		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate,
+		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate, Transact: gate.Transactions.Transact,
 		Explain: e.KV.Explain, Repair: e.Repairs.Repair, Compact: e.Erasure.Compact,
 		SwitchIdempotency: e.Idempotency.Switch, Revocations: e.Cluster.Revocations(),
 	}

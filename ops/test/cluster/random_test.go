@@ -37,7 +37,8 @@ func TestRandomFaults(t *testing.T) {
 	eachRun(t, mostlyTogether, cluster.UniqueValues(), cluster.Listings(12), cluster.Ranges(), cluster.Registers(4, 6),
 		cluster.Expiries(6), cluster.Counter(2), cluster.Leases(2), cluster.Watch(), cluster.Backups(),
 		cluster.Tenants(), cluster.Inserts(1), cluster.LoneTransactions(), cluster.Seats(), cluster.Queries(),
-		cluster.WatchedTenants(), cluster.Patches(2), cluster.LastMoments(), sometimes(restoresBesideClients))
+		cluster.WatchedTenants(), cluster.Patches(2), cluster.LastMoments(), sometimes(restoresBesideClients),
+		sometimes(undosBesideClients))
 }
 
 // TestRandomFaultsWithUniqueValues has one workload, so that many seeds are cheap, and all aimed faults hit it.

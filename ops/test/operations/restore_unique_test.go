@@ -11,7 +11,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/restore"
-	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/progress"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -141,25 +140,20 @@ func TestBackup_PlainIndexDoesNotReplaceAUniqueOne(t *testing.T) {
 	})
 }
 
-// undoAfter undoes a mistake, after which further writes may follow.
-func (s *chainSite) undoAfter(mistake, later func()) *undo.Result {
-	opts := undo.Options{Tenant: "shop", From: s.backUp(false).Time}
-	mistake()
-	opts.To = s.backUp(true).Time
-	later()
-	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
-	s.Must(err)
-	return report.Tenants[0]
-}
-
 func TestUnique_UndoBringsBackAUserUnlessTheAddressIsTaken(t *testing.T) {
 	runWithUsers(t, "a b", func(s *chainSite) {
-		result := s.undoAfter(func() {
+		opts := s.around(func() {
 			s.deleteUser(1)
 			s.deleteUser(2)
-		}, func() { s.setEmail(3, "b") })
-		s.expect("counts", result.Counts, "map[conflict:1 restore:1]")
+		})
+		s.setEmail(3, "b")
+		result := s.runUndo(opts)
+		s.expect("written", result.Applied, "false")
 		s.expect("conflict", result.Conflicts[0].Key, "user/2")
+		s.expectHolders("a")
+
+		opts.SkipConflicts = true
+		s.expect("counts", s.runUndo(opts).Counts, "map[conflict:1 restore:1]")
 		s.expectHolders("a", "user/1")
 		s.expectHolders("b", "user/3")
 	})
@@ -168,25 +162,25 @@ func TestUnique_UndoBringsBackAUserUnlessTheAddressIsTaken(t *testing.T) {
 func TestUnique_UndoRepeatsKeysWhoseValuesItFrees(t *testing.T) {
 	const emails = "a b c d e f g h"
 	runWithUsers(t, emails, func(s *chainSite) {
-		result := s.undoAfter(func() { // Each user takes the address of the previous one.
+		opts := s.around(func() { // Each user takes the address of the previous one.
 			for i, email := range strings.Fields("z " + emails)[:8] {
 				s.setEmail(i+1, email)
 			}
-		}, func() {})
-		s.expect("counts", result.Counts, "map[restore:8]")
+			s.fillBeyondATransaction("bad")
+		})
+		s.expect("counts", s.runUndo(opts).Counts, "map[delete:1002 restore:8]")
 		s.expectHolders("a", "user/1")
 	})
 }
 
-func TestUnique_UndoLeavesSwappedValuesAsConflicts(t *testing.T) {
+func TestUnique_UndoSwapsValuesBack(t *testing.T) {
 	runWithUsers(t, "a b", func(s *chainSite) {
-		result := s.undoAfter(func() {
+		opts := s.around(func() {
 			s.setEmail(1, "z")
 			s.setEmail(2, "a")
 			s.setEmail(1, "b")
-		}, func() {})
-		s.expect("counts", result.Counts, "map[conflict:2]")
-		s.expect("names the swap", strings.Contains(result.Conflicts[0].Reason, "swapped"), "true")
-		s.expectHolders("a", "user/2")
+		})
+		s.expect("counts", s.runUndo(opts).Counts, "map[restore:2]")
+		s.expectHolders("a", "user/1")
 	})
 }

@@ -30,6 +30,8 @@ type Engine struct {
 	Revocations Revocations
 	// StartUpdate starts an atomic read-modify-write of one key; see entry.Transactions.StartUpdate.
 	StartUpdate func(context.Context, coord.UpdateRequest, func(coord.UpdateResult, error))
+	// Transact runs a transaction; see entry.Transactions.Transact.
+	Transact func(context.Context, coord.TransactionRequest) (coord.TransactionResult, error)
 	// EnforceUnique does the next part of the work that makes an index unique.
 	EnforceUnique func(context.Context, coord.UniqueRequest) (coord.UniquePage, error)
 	// Explain returns what an operation on a key would do, without running the operation.

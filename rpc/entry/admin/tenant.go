@@ -92,6 +92,7 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 		Audit:             t.Audit,
 		Closed:            t.Closed,
 		Restore:           restoreMessage(t.Restore),
+		ClosedForUndo:     t.ClosedForUndo,
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
 		Keyspace:          t.Keyspace,
@@ -223,6 +224,7 @@ func (s *Service) SetTenant(ctx context.Context, req *pb.SetTenantRequest) (*pb.
 func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
 	change := coord.SettingsChange{Frozen: req.Frozen, Audit: req.Audit}
 	change.Closed = req.Closed
+	change.ForUndo = req.ForUndo
 	if req.Restore != nil {
 		state, err := readRestore(req.Restore)
 		if err != nil {
@@ -237,6 +239,12 @@ func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
 		change.Undone = &coord.UndonePeriod{From: p.From, To: p.To}
 	}
 
+	if req.ForUndo != "" && !req.GetClosed() {
+		return change, check.Invalid("for_undo is set, want it only with closed")
+	}
+	if err := check.Text("for_undo", req.ForUndo, 0, coord.MaxIDBytes); err != nil {
+		return change, err
+	}
 	if change == (coord.SettingsChange{}) {
 		return change, check.Invalid("no setting is given, want frozen, closed or audit")
 	}

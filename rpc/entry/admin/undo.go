@@ -37,12 +37,17 @@ func (s *Service) UndoChanges(ctx context.Context, req *pb.UndoChangesRequest) (
 	}
 	defer s.endImport()
 
+	ctx = guard.With(ctx, fence{guard.Of(ctx), guard.Keyspace(req.Keyspace)})
+	if req.Transaction != nil {
+		return s.Engine().undoTogether(ctx, req, undos)
+	}
+
 	run := s.Engine().applyUndo
 	if req.Plan {
 		run = s.Engine().planUndo
 	}
 	outcomes := make([]pb.UndoChangesResponse_Outcome, len(undos))
-	group, ctx := errgroup.WithContext(guard.With(ctx, fence{guard.Of(ctx), guard.Keyspace(req.Keyspace)}))
+	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(undosAtOnce)
 	for i, u := range undos {
 		group.Go(func() (err error) {
@@ -143,6 +148,10 @@ func decodeUndos(req *pb.UndoChangesRequest) ([]*undo, error) {
 	// Only a plan waits for its entry in the audit log. And all values stay in memory until the request ends.
 	if req.WithContents && (!req.Plan || len(req.Changes) > undosAtOnce) {
 		return nil, check.Invalid("with_contents needs plan, and at most %d changes", undosAtOnce)
+	}
+
+	if err := checkUndoTransaction(req); err != nil {
+		return nil, err
 	}
 
 	undos := make([]*undo, len(req.Changes))

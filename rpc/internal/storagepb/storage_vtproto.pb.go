@@ -3623,6 +3623,15 @@ func (m *TenantRecord) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.ClosedForUndo) > 0 {
+		i -= len(m.ClosedForUndo)
+		copy(dAtA[i:], m.ClosedForUndo)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.ClosedForUndo)))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x92
+	}
 	if len(m.Undone) > 0 {
 		for iNdEx := len(m.Undone) - 1; iNdEx >= 0; iNdEx-- {
 			size, err := m.Undone[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
@@ -7346,6 +7355,10 @@ func (m *TenantRecord) SizeVT() (n int) {
 			l = e.SizeVT()
 			n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	l = len(m.ClosedForUndo)
+	if l > 0 {
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -17532,6 +17545,42 @@ func (m *TenantRecord) UnmarshalVTUnsafe(dAtA []byte) error {
 			if err := m.Undone[len(m.Undone)-1].UnmarshalVTUnsafe(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
+			iNdEx = postIndex
+		case 18:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ClosedForUndo", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			var stringValue string
+			if intStringLen > 0 {
+				stringValue = unsafe.String(&dAtA[iNdEx], intStringLen)
+			}
+			m.ClosedForUndo = stringValue
 			iNdEx = postIndex
 		default:
 			iNdEx = preIndex

@@ -307,7 +307,7 @@ func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err err
 	return from, to, nil
 }
 
-// setPeriod records the moments of the two backups, and the period of the subject's writes between them.
+// setPeriod records the moments of the two backups, and the period of the writes to undo between them.
 func (u *job) setPeriod(from, to time.Time) {
 	r := &u.report
 	r.From = from
@@ -355,6 +355,8 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 	case first.PartitionBy != second.PartitionBy:
 		return errors.New("the two backups disagree about the tenant's partition rule")
 	}
+	t.closed = live.GetClosed()
+	t.interrupted = live.GetClosedForUndo() == u.id()
 	return u.checkAudit(t, from, to)
 }
 

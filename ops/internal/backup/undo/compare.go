@@ -56,6 +56,7 @@ func (u *job) compare(ctx context.Context, t *tenant, cursors *merge.Cursors) er
 
 	c := &comparison{job: u, tenant: t}
 	t.start = u.differences.size
+	t.undone = coord.UndonePeriod{From: u.report.Start.UnixNano(), To: u.report.End.UnixNano()}
 	add := c.addChanged
 	if u.log != nil {
 		add = c.addWritten
@@ -111,6 +112,9 @@ func (c *comparison) addChanged(key string, from, to *merge.Content) error {
 	d := c.describe(key, from, to, conflict)
 	d.Doubtful = conflict == failedRequest || c.hasUnnamedVersion(key, from)
 	d.Transactions = []transactionID{unknownTransaction}
+	if conflict == "" && c.report.mayBeOutside(&from.Decoded, &to.Decoded) {
+		c.tenant.Outside++
+	}
 	return c.add(d, to)
 }
 
@@ -258,6 +262,10 @@ func (c *comparison) add(d difference, to *merge.Content) error {
 	c.batch = append(c.batch, d)
 	c.bytes += cost
 	c.tenant.selected++
+	c.tenant.bytes += d.Change.SizeVT()
+	if !d.Change.Keep {
+		c.tenant.noteUndone(to.Decoded.Change())
+	}
 	return nil
 }
 

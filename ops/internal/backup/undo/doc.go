@@ -11,6 +11,8 @@
 // sources prove which version that is, and that nobody else wrote after it. See history.judge for the proof, and
 // coverage for how the log is known to be complete.
 //
-// Keys are undone one by one, so a conflict tears apart the transactions that wrote its key. Their other keys are still
+// No client sees a part of an undo: a small one is a transaction, and a large one closes the tenant (write.go).
+//
+// With Options.SkipConflicts, a conflict tears apart the transactions that wrote its key. Their other keys are still
 // undone, because one busy counter would otherwise block everything. They get Caveats instead.
 package undo

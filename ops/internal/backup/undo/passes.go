@@ -13,7 +13,7 @@ type refusals struct {
 	count int64
 }
 
-// decideAll lets the coordinator decide a tenant's differences, and passes each to decided once, in batches.
+// decideAll is a decider that takes the keys one by one.
 //
 // A key's earlier value may be free only once a later key is undone. So the refused keys are sent again for as long as
 // they become fewer. Keys that have swapped their values wait for each other, and end as conflicts.
@@ -63,11 +63,7 @@ func (u *job) pass(
 
 // decideBatch makes one request. It returns the differences that are decided, and those whose value is taken.
 func (u *job) decideBatch(ctx context.Context, t *tenant, batch []difference) (settled, taken []difference, _ error) {
-	req := &pb.UndoChangesRequest{Plan: !t.Applied}
-	for _, d := range batch {
-		req.Changes = append(req.Changes, d.Change)
-	}
-	response, err := u.send(ctx, t, req)
+	response, err := u.send(ctx, t, &pb.UndoChangesRequest{Plan: !t.Applied, Changes: changesOf(batch)})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -84,4 +80,11 @@ func (u *job) decideBatch(ctx context.Context, t *tenant, batch []difference) (s
 		settled = append(settled, d)
 	}
 	return settled, taken, nil
+}
+
+func changesOf(batch []difference) (changes []*pb.UndoChange) {
+	for _, d := range batch {
+		changes = append(changes, d.Change)
+	}
+	return changes
 }

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
@@ -31,7 +32,7 @@ type Options struct {
 	Subject string
 	Issuer  *string  // Issuer, unless nil, is the issuer of those tokens.
 	Logs    []string // Logs are the files with the logs of writes of all coordinators.
-	// Start and End, unless zero, narrow the period of the subject's writes, which is that between the two backups.
+	// Start and End, unless zero, narrow the period of the writes to undo, which is that between the two backups.
 	Start, End time.Time
 	// AcceptHoles proceeds although the logs are incomplete. The flag and the messages call a hole a gap.
 	AcceptHoles bool
@@ -115,7 +116,7 @@ const (
 	inFlight      = "being written during the second backup; try a later -to"
 	unexplained   = "a backup holds a version that no line explains; add the missing log, or repair the key by hand"
 	valueTaken    = "another key has its earlier value in a unique index; change that key, and undo again. " +
-		"If keys have swapped their values, first use: coordinator index delete -unique"
+		"If keys of a large undo have swapped their values, first use: coordinator index delete -unique"
 
 	// These formats take writes and authors.
 	changedSinceBy     = changedSince + ", by %s; if that was bad too, make a backup and give a later -to"
@@ -156,15 +157,15 @@ type Example struct {
 
 // Report says what an undo has done, or would do.
 type Report struct {
-	From, To time.Time // From and To are the moments of the two backups.
-	Tenants  []*Result // Tenants is sorted by id.
+	From, To   time.Time // From and To are the moments of the two backups.
+	Start, End time.Time // Start and End bound the period of the writes to undo.
+	Tenants    []*Result // Tenants is sorted by id.
 
 	// The other fields are set only with Options.Subject.
-	Start, End     time.Time // Start and End bound the period of the subject's writes.
-	Earlier, Later int64     // These count the subject's writes before and after the period, which stay.
-	Holes          []string  // Holes describes the holes that Options.AcceptHoles has accepted.
-	StaleLogs      []string  // StaleLogs describes the logs that break off before the period.
-	Unlogged       []string  // Unlogged has the ids of the selected tenants whose log of writes is or was off.
+	Earlier, Later int64    // These count the subject's writes before and after the period, which stay.
+	Holes          []string // Holes describes the holes that Options.AcceptHoles has accepted.
+	StaleLogs      []string // StaleLogs describes the logs that break off before the period.
+	Unlogged       []string // Unlogged has the ids of the selected tenants whose log of writes is or was off.
 	// Unexplained counts the versions from the period that no line names, of keys that the subject did not write.
 	Unexplained int64
 }
@@ -178,6 +179,8 @@ type Result struct {
 	Counts  map[Action]int64
 	Expired int64 // Expired counts the keys that are deleted only because their earlier value has expired.
 
+	// Outside counts the keys that may have a write between a backup and the period. With any, nothing is written.
+	Outside   int64
 	Excluded  int64 // Excluded counts the keys that differ between the backups, but do not pass the filters.
 	Unchanged int64 // Unchanged counts the selected keys that have their earlier content in the second backup.
 
@@ -235,6 +238,12 @@ type tenant struct {
 
 	start, end int64 // The tenant's differences lie between these positions.
 	selected   int64 // selected counts the keys in those differences.
+	bytes      int   // bytes is the size of their changes in a request.
+	undone     coord.UndonePeriod
+
+	closed      bool // closed is set if the undo has found the tenant closed.
+	interrupted bool // interrupted is set if an earlier run of this undo has left it so.
+	closing     bool // closing is set once this undo has asked to close it.
 }
 
 // Run takes back the selected changes in the live tenants. It replaces only what the second backup holds, so it
@@ -277,25 +286,6 @@ func Run(
 // tenantIDs returns the ids of the tenants to undo, in the order of a backup.
 func (u *job) tenantIDs() []string { return slices.Sorted(maps.Keys(u.tenants)) }
 
-// undo checks the keys of one tenant, and writes them if the options and the check permit that.
-func (u *job) undo(ctx context.Context, t *tenant) error {
-	conflicts, proceed, err := u.check(ctx, t)
-	if err != nil {
-		return fmt.Errorf("check the keys: %w; nothing was written", err)
-	}
-	if !proceed {
-		return nil
-	}
-
-	// A conflict that arises now does not stop the undo, because that would leave even more keys damaged.
-	t.Applied = true
-	if err := u.apply(ctx, t, conflicts); err != nil {
-		u.reporter.Printf("the undo is incomplete; run the same command again to continue")
-		return err
-	}
-	return nil
-}
-
 // check asks what would happen to each key, and reports whether to write.
 func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed bool, err error) {
 	// The decisions are held back, because their caveats depend on the conflicts of later keys.
@@ -304,13 +294,13 @@ func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed boo
 		return nil, false, err
 	}
 	defer decided.close()
-	conflicts, err := u.sendAll(ctx, t, "checking", decided.add)
+	conflicts, err := u.sendAll(ctx, t, "checking", u.decideAll, decided.add)
 	if err != nil {
-		return nil, false, err
+		return nil, false, fmt.Errorf("check the keys: %w; nothing was written", err)
 	}
 
 	permitted := u.opts.SkipConflicts || t.Counts[ActionConflict] == 0
-	if permitted && !u.opts.Plan {
+	if permitted && !u.opts.Plan && t.Outside == 0 {
 		return conflicts, true, nil
 	}
 	return conflicts, false, decided.each(0, decided.size, func(batch []difference) error {
@@ -321,13 +311,13 @@ func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed boo
 
 // apply writes the keys. It publishes each batch at once, so that an interrupted undo has told what it did. The caveats
 // therefore follow the conflicts that the check has found, and are corrected at the end.
-func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet) error {
+func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet, decide decider) error {
 	decided, err := newScratch[[]difference]()
 	if err != nil {
 		return err
 	}
 	defer decided.close()
-	conflicts, err := u.sendAll(ctx, t, "undoing", func(batch []difference) error {
+	conflicts, err := u.sendAll(ctx, t, "undoing", decide, func(batch []difference) error {
 		if err := u.publish(ctx, t, batch, expected); err != nil {
 			return err
 		}
@@ -346,9 +336,12 @@ func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet) error
 	})
 }
 
+// decider lets the coordinator decide a tenant's differences, and passes each to decided once, in batches.
+type decider func(ctx context.Context, t *tenant, decided func([]difference) error) error
+
 // sendAll lets the coordinator decide a tenant's differences, records the decisions, and passes each decided batch on.
 func (u *job) sendAll(
-	ctx context.Context, t *tenant, step string, each func([]difference) error,
+	ctx context.Context, t *tenant, step string, decide decider, each func([]difference) error,
 ) (*conflictSet, error) {
 	t.Counts = map[Action]int64{}
 	t.Expired = 0
@@ -361,7 +354,7 @@ func (u *job) sendAll(
 	}))()
 
 	conflicts := newConflictSet()
-	err := u.decideAll(ctx, t, func(batch []difference) error {
+	err := decide(ctx, t, func(batch []difference) error {
 		for i := range batch {
 			d := &batch[i]
 			t.record(d)
@@ -390,6 +383,8 @@ func (u *job) send(
 	switch {
 	case err != nil:
 		return nil, err
+	case response.TooLarge:
+		return nil, errTooLarge
 	case len(response.Outcomes) != len(req.Changes), len(response.Contents) > len(req.Changes):
 		return nil, fmt.Errorf("the coordinator has decided %d keys of %d", len(response.Outcomes), len(req.Changes))
 	}
@@ -410,6 +405,9 @@ func (d *difference) decide(outcome pb.UndoChangesResponse_Outcome) error {
 		d.Action = ActionNone
 	case pb.UndoChangesResponse_OUTCOME_CONFLICT:
 		d.Action = ActionConflict
+	case pb.UndoChangesResponse_OUTCOME_NOT_UNIQUE:
+		d.Action = ActionConflict
+		d.Reason = valueTaken
 	default:
 		name := nameOf(d.Change.Key)
 		return fmt.Errorf("the coordinator reports the unknown outcome %d for %s", outcome, name.Label())

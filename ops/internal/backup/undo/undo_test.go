@@ -59,7 +59,7 @@ func (*oneKey) GetTenant(context.Context, *pb.GetTenantRequest, ...grpc.CallOpti
 func (c *oneKey) UndoChanges(
 	ctx context.Context, req *pb.UndoChangesRequest, _ ...grpc.CallOption,
 ) (*pb.UndoChangesResponse, error) {
-	engine := &admin.Engine{Reads: c, StartUpdate: c.update}
+	engine := &admin.Engine{Reads: c, Transact: c.transact}
 	return admin.New(nil, func() *admin.Engine { return engine }).UndoChanges(ctx, req)
 }
 
@@ -70,11 +70,16 @@ func (c *oneKey) Read(context.Context, coord.ReadRequest) (coord.ReadResult, err
 	return coord.ReadResult{Change: c.live.Change(), Now: undoMoment, Value: c.live.Value, Expires: c.live.Expires}, nil
 }
 
-func (c *oneKey) update(ctx context.Context, req coord.UpdateRequest, done func(coord.UpdateResult, error)) {
+func (*oneKey) SetTenant(context.Context, *pb.SetTenantRequest, ...grpc.CallOption) (*pb.SetTenantResponse, error) {
+	return new(pb.SetTenantResponse), nil
+}
+
+func (c *oneKey) transact(ctx context.Context, req coord.TransactionRequest) (coord.TransactionResult, error) {
 	found, err := c.Read(ctx, coord.ReadRequest{})
-	var result coord.UpdateResult
-	c.mutation, result.Response = req.Update(found.State(err == nil), undoMoment)
-	done(result, nil)
+	get := func(string) (coord.State, bool) { return found.State(err == nil), true }
+	changes, response, runErr := req.Run(coord.ReadView{Now: undoMoment, Get: get})
+	c.mutation = changes["k"]
+	return coord.TransactionResult{Response: response}, runErr
 }
 
 // undoCase is the history of one key.

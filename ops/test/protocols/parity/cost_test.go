@@ -234,8 +234,12 @@ func TestRestoreIgnoresTheByteRate(t *testing.T) {
 			}
 			got := s.weigh(func() {
 				if undo {
+					var transaction *pb.UndoTransaction
+					if i > 1 {
+						transaction = &pb.UndoTransaction{IdempotencyKey: fmt.Sprint(i)}
+					}
 					_, err := c.stub.UndoChanges(c.ctx, &pb.UndoChangesRequest{
-						TenantId: cluster.Tenant, Keyspace: cluster.Tenant,
+						TenantId: cluster.Tenant, Keyspace: cluster.Tenant, Transaction: transaction,
 						Changes: []*pb.UndoChange{{
 							Key: fmt.Sprint("k", i), FromHead: headcodec.AppendHead(nil, &head),
 							FromValue: []byte(largeText),

@@ -1,0 +1,276 @@
+package operations_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/internal/backup/undo"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/test/cluster"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+)
+
+// around makes a backup before and after a mistake, and returns the options that undo it.
+func (s *chainSite) around(mistake func()) undo.Options {
+	opts := undo.Options{Tenant: "shop", From: s.backUp(false).Time}
+	mistake()
+	opts.To = s.backUp(true).Time
+	return opts
+}
+
+func (s *chainSite) tryUndo(opts undo.Options, reporter progress.Reporter) (*undo.Result, error) {
+	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, reporter)
+	if err != nil {
+		return nil, err
+	}
+	return report.Tenants[0], nil
+}
+
+func (s *chainSite) runUndo(opts undo.Options) *undo.Result {
+	result, err := s.tryUndo(opts, progress.Silent{})
+	s.Must(err)
+	return result
+}
+
+// fillBeyondATransaction writes 1,002 keys.
+func (s *chainSite) fillBeyondATransaction(value string) {
+	for half := range 2 {
+		req := &pb.BatchWriteRequest{TenantId: "shop"}
+		for i := range coord.MaxTransactionKeys/2 + 1 {
+			key := fmt.Sprint("pad/", half, "/", i)
+			req.Items = append(req.Items, &pb.BatchWriteItem{Key: key, Value: []byte(value)})
+		}
+		_, err := s.conn.BatchWrite(s.Context(), req)
+		s.Must(err)
+	}
+}
+
+func (s *chainSite) expectStored(key, want string) {
+	found, err := s.Engine().Transactions.Read(s.Context(), coord.ReadRequest{Tenant: "shop", Key: key})
+	if !errors.Is(err, coord.ErrKeyNotFound) {
+		s.Must(err)
+	}
+	s.expect("the value of "+key, string(found.Value), want)
+}
+
+func (s *chainSite) expectShopClosed(want bool) {
+	tenant, err := s.conn.GetTenant(s.Context(), &pb.GetTenantRequest{TenantId: "shop"})
+	s.Must(err)
+	s.expect("the tenant is closed", tenant.Closed, fmt.Sprint(want))
+}
+
+// withTransfer runs a test with the options that undo a transfer from a to b.
+func withTransfer(t *testing.T, test func(*chainSite, undo.Options)) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		s.write("shop", "a", "100")
+		s.write("shop", "b", "100")
+		test(s, s.around(func() {
+			s.write("shop", "a", "90")
+			s.write("shop", "b", "110")
+		}))
+	})
+}
+
+func TestBackup_SmallUndoWritesNothingAfterALateConflict(t *testing.T) {
+	withTransfer(t, func(s *chainSite, opts undo.Options) {
+		result, err := s.tryUndo(opts, beforeWriting{call: func() { s.write("shop", "b", "111") }})
+		s.Must(err)
+		s.expect("written", result.Applied, "false")
+		s.expect("counts", result.Counts, "map[conflict:1 restore:1]")
+		s.expectStored("a", "90")
+		s.expectShopClosed(false)
+	})
+}
+
+// undoCalls passes each call of UndoChanges that writes to a function.
+type undoCalls struct {
+	pb.CoordinatorServiceClient
+	write func(req *pb.UndoChangesRequest) (*pb.UndoChangesResponse, error)
+}
+
+func (c undoCalls) UndoChanges(
+	ctx context.Context, req *pb.UndoChangesRequest, _ ...grpc.CallOption,
+) (*pb.UndoChangesResponse, error) {
+	if req.Plan {
+		return c.CoordinatorServiceClient.UndoChanges(ctx, req)
+	}
+	return c.write(req)
+}
+
+// interceptUndo lets each call of UndoChanges that writes take effect, and then end with the error of f.
+func (s *chainSite) interceptUndo(f func() error) (lift func()) {
+	inner := s.conn.CoordinatorServiceClient
+	write := func(req *pb.UndoChangesRequest) (*pb.UndoChangesResponse, error) {
+		response, err := inner.UndoChanges(s.Context(), req)
+		s.Must(err)
+		return response, f()
+	}
+	s.conn.CoordinatorServiceClient = undoCalls{inner, write}
+	return func() { s.conn.CoordinatorServiceClient = inner }
+}
+
+func TestBackup_SmallUndoKnowsItsResultAfterALostResponse(t *testing.T) {
+	withTransfer(t, func(s *chainSite, opts undo.Options) {
+		var lift func()
+		lift = s.interceptUndo(func() error {
+			lift()
+			s.write("shop", "b", "101")
+			return status.Error(codes.Unavailable, "the connection has broken")
+		})
+		result := s.runUndo(opts)
+		s.expect("written", result.Applied, "true")
+		s.expect("counts", result.Counts, "map[restore:2]")
+	})
+}
+
+func TestBackup_LargeUndoKeepsItsTenantClosedUntilItIsDone(t *testing.T) {
+	withTransfer(t, func(s *chainSite, small undo.Options) {
+		large := s.around(func() { s.fillBeyondATransaction("bad") })
+		lift := s.interceptUndo(func() error { return status.Error(codes.Internal, "interrupted") })
+		said := new(printed)
+		_, err := s.tryUndo(large, said)
+		lift()
+		s.expect("the error", status.Code(err), "Internal")
+		s.expect("the advice", strings.Contains(said.text, "stays closed; to continue, run the same"), "true")
+		s.expectShopClosed(true)
+
+		s.expect("another undo", s.runUndo(small).Counts, "map[restore:2]")
+		s.expectShopClosed(true)
+
+		result := s.runUndo(large)
+		s.expect("undone keys", result.Counts[undo.ActionDelete]+result.Counts[undo.ActionNone], "1002")
+		s.expectShopClosed(false)
+	})
+}
+
+// printed is a reporter that keeps its messages.
+type printed struct {
+	progress.Silent
+	text string
+}
+
+func (p *printed) Printf(format string, args ...any) { p.text += fmt.Sprintf(format, args...) }
+
+// withManyTakings runs a test with the options of an undo that has few keys, but fits into no transaction.
+func withManyTakings(t *testing.T, test func(*chainSite, undo.Options)) {
+	var emails []string
+	for i := range coord.MaxTakenValues + 1 {
+		emails = append(emails, fmt.Sprint(i))
+	}
+	runWithUsers(t, strings.Join(emails, " "), func(s *chainSite) {
+		test(s, s.around(func() {
+			for i := range emails {
+				s.deleteUser(i + 1)
+			}
+		}))
+	})
+}
+
+func TestBackup_UndoBeyondATransactionStaysClosedAfterATakenValue(t *testing.T) {
+	withManyTakings(t, func(s *chainSite, opts undo.Options) {
+		s.setEmail(999, "0")
+		s.expect("counts", s.runUndo(opts).Counts, "map[conflict:1 restore:100]")
+		s.expectShopClosed(true)
+
+		opts.SkipConflicts = true
+		s.runUndo(opts)
+		s.expectShopClosed(false)
+	})
+}
+
+func TestBackup_LargeUndoOpensItsTenantIfItWritesNothing(t *testing.T) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		opts := s.around(func() { s.fillBeyondATransaction("bad") })
+		s.write("shop", "pad/0/0", "good")
+		s.expect("written", s.runUndo(opts).Applied, "false")
+		s.expectShopClosed(false)
+
+		_, err := s.conn.SetTenant(s.Context(), &pb.SetTenantRequest{TenantId: "shop", Closed: new(true)})
+		s.Must(err)
+		s.runUndo(opts)
+		s.expectShopClosed(true)
+	})
+}
+
+func TestBackup_UndoKeepsWritesOutsideItsPeriod(t *testing.T) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		moment := func() time.Time {
+			time.Sleep(time.Second)
+			defer time.Sleep(time.Second)
+			return time.Now()
+		}
+		var start, end time.Time
+		opts := s.around(func() {
+			s.write("shop", "earlier", "good")
+			s.write("shop", "overwritten", "good")
+			start = moment()
+			s.write("shop", "overwritten", "bad")
+			s.write("shop", "within", "bad")
+			end = moment()
+			s.write("shop", "later", "good")
+		})
+		opts.Start = start
+		opts.End = end
+		result := s.runUndo(opts)
+		s.expect("keys with writes outside", result.Outside, "3")
+		s.expect("written", result.Applied, "false")
+		s.expectStored("within", "bad")
+
+		opts.Prefixes = []string{"within"}
+		s.expect("written with a prefix", s.runUndo(opts).Applied, "true")
+		s.expectStored("within", "")
+	})
+}
+
+// keyedWrites sends each kind of write with an idempotency key, and returns the status codes.
+func (s *chainSite) keyedWrites(name string) (got []codes.Code) {
+	note := func(_ any, err error) { got = append(got, status.Code(err)) }
+	for _, prefix := range []string{"plain/", "user/"} {
+		key := prefix + name
+		note(s.conn.WriteKeyValue(s.Context(), &pb.WriteKeyValueRequest{
+			TenantId: "shop", Key: key, Value: []byte("1"), IdempotencyKey: "put",
+		}))
+		note(s.conn.IncrementKeyValue(s.Context(), &pb.IncrementKeyValueRequest{
+			TenantId: "shop", Key: key, Delta: 1, IdempotencyKey: "add",
+		}))
+		note(s.conn.Transact(s.Context(), &pb.TransactRequest{
+			TenantId: "shop", IdempotencyKey: key, Then: []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: key, Delta: 1}},
+		}))
+	}
+	return got
+}
+
+func TestBackup_UndoRefusesTheRetriesOfItsPeriod(t *testing.T) {
+	const accepted = "[OK OK OK OK OK OK]"
+	for _, onNodes := range []bool{false, true} {
+		runChainSite(t, cluster.Config{ClusterStore: onNodes}, func(s *chainSite) {
+			s.signUp("shop")
+			s.makeEmailsUnique()
+			s.keyedWrites("before")
+			opts := s.around(func() { s.keyedWrites("within") })
+			s.keyedWrites("after")
+			s.runUndo(opts)
+
+			refused := strings.ReplaceAll(accepted, "OK", "AlreadyExists")
+			s.expect("retries of the period", s.keyedWrites("within"), refused)
+			s.expectStored("plain/within", "")
+			for _, name := range []string{"before", "after"} {
+				s.expect("retries from "+name, s.keyedWrites(name), accepted)
+				s.expectStored("plain/"+name, "3")
+				s.expectStored("user/"+name, "3")
+			}
+		})
+	}
+}
