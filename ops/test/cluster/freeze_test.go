@@ -14,6 +14,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
+	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/headcodec"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -126,6 +127,43 @@ func TestCluster_RepeatedFreezeWaitsForWritesInProgress(t *testing.T) {
 		c.Must(err)
 		setFrozen(c, true)
 		expect(c, "the write has ended", ended.Load(), true)
+	}}.run(t)
+}
+
+func TestCluster_ClosingWaitsForWritesInProgress(t *testing.T) {
+	scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		co := c.Coordinators[1]
+		c.Must(errors.Join(writeEachWay(c, co.Engine(), "other", "")...))
+		for _, n := range c.Nodes() {
+			co.Route(n).SetRoundTrip(2 * time.Second)
+		}
+		write := func() error {
+			ctx := guard.With(c.Context(), guard.Open{})
+			_, err := co.Engine().KV.Write(ctx, coord.WriteRequest{Tenant: cluster.Tenant, Key: "k"})
+			return err
+		}
+		var ended atomic.Bool
+		go func() {
+			defer ended.Store(true)
+			_ = write()
+		}()
+
+		closing := coord.SettingsChange{StateChange: coord.StateChange{Closed: new(true)}}
+		_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, closing)
+		c.Must(err)
+		expect(c, "the write has ended", ended.Load(), true)
+		expectRefusals(c, []error{write()}, coord.ErrTenantClosed, coord.NotApplied)
+	}}.run(t)
+}
+
+func TestCluster_ClosingNeedsAFinishedUpgrade(t *testing.T) {
+	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
+		closing := coord.SettingsChange{StateChange: coord.StateChange{Closed: new(true)}}
+		_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, closing)
+		expectError(c, "before the finish", err, coord.ErrUpgradeUnfinished)
+		c.FinishUpgrade()
+		_, err = c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, closing)
+		c.Must(err)
 	}}.run(t)
 }
 

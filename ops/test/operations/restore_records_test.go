@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/ops/internal/backup/restore"
+	"github.com/pairdb/coordinator/ops/internal/backup/undo"
+	"github.com/pairdb/coordinator/ops/internal/progress"
+	"github.com/pairdb/coordinator/ops/internal/remote"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -62,6 +65,25 @@ func TestBackup_RetryAfterARestoreIsRecognized(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestBackup_RetryOfAnUndoneWriteIsRefusedAfterARestore(t *testing.T) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		opts := undo.Options{Tenant: "shop", From: s.backUp(false).Time}
+		s.sendEvent("shop", "1")
+		opts.To = s.backUp(true).Time
+		_, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
+		s.Must(err)
+		s.backUp(true)
+		s.leave("shop")
+		s.mustRestore(onlyShop, s.store.Path(""))
+
+		_, err = s.conn.IncrementKeyValue(s.Context(), &pb.IncrementKeyValueRequest{
+			TenantId: "shop", Key: "single", Delta: 1, IdempotencyKey: "1",
+		})
+		s.expect("the retry", remote.Reason(err), "IDEMPOTENCY_KEY_CONFLICT")
+	})
 }
 
 // revoked lists the subjects and tenants whose tokens are revoked.

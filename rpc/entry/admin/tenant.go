@@ -93,6 +93,7 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 		Closed:            t.Closed,
 		Restore:           restoreMessage(t.Restore),
 		ClosedForUndo:     t.ClosedForUndo,
+		Undone:            undoneMessages(&t.Undone),
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
 		Keyspace:          t.Keyspace,
@@ -273,6 +274,15 @@ func restoreMessage(s coord.RestoreState) *pb.RestoreState {
 		Origin: s.Origin, RecordsKeyspace: s.RecordsKeyspace, Restored: s.Restored, Restoring: s.Restoring,
 		Reopens: s.Reopens,
 	}
+}
+
+func undoneMessages(periods *coord.UndonePeriods) (all []*pb.UndonePeriod) {
+	for _, p := range periods {
+		if p.Until > time.Now().UnixNano() {
+			all = append(all, &pb.UndonePeriod{From: p.From, To: p.To})
+		}
+	}
+	return all
 }
 
 // SetTenantLimits changes a tenant's own limits.

@@ -219,6 +219,8 @@ type Tenant struct {
 	Closed bool `json:"closed,omitempty"`
 	// RecordsKeyspace is that of coord.RestoreState.
 	RecordsKeyspace string `json:"records_keyspace,omitempty"`
+	// Undone has the periods whose records describe writes that an undo has taken back. They have no Until.
+	Undone coord.UndonePeriods `json:"undone,omitzero"`
 }
 
 // PartitionByOf returns a tenant's rule as in Tenant.PartitionBy.

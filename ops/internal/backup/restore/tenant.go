@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
@@ -41,7 +42,7 @@ func (r *job) restoreTenant(ctx context.Context, t *target, open tenantOpener) e
 	return nil
 }
 
-// restoreSettings gives a target the backup's limits and log of writes.
+// restoreSettings gives a target the backup's limits, log of writes and undone periods.
 func (r *job) restoreSettings(ctx context.Context, t *target) error {
 	if t.saved == nil {
 		return nil
@@ -50,6 +51,17 @@ func (r *job) restoreSettings(ctx context.Context, t *target) error {
 	if t.saved.Audit && !t.live.GetAudit() && t.standing != own {
 		if err := r.setTenant(ctx, t, &pb.SetTenantRequest{Audit: new(true)}); err != nil {
 			return fmt.Errorf("switch on the log of writes of tenant %q: %w", t.id, err)
+		}
+	}
+	// Without the periods, the restored record of an undone write would tell a retry that the write is there.
+	for _, p := range t.saved.Undone {
+		period := &pb.UndonePeriod{From: p.From, To: p.To}
+		same := func(known *pb.UndonePeriod) bool { return proto.Equal(known, period) }
+		if p.To == 0 || slices.ContainsFunc(t.live.GetUndone(), same) {
+			continue
+		}
+		if err := r.setTenant(ctx, t, &pb.SetTenantRequest{Undone: period}); err != nil {
+			return fmt.Errorf("restore the undone periods of tenant %q: %w", t.id, err)
 		}
 	}
 	if err := r.limits(ctx, t.id, t.saved.Limits); err != nil {

@@ -59,6 +59,10 @@ func (b *backupJob) listTenants(ctx context.Context, c *format.Contents) error {
 		t.Frozen = before.GetFrozen() && after.GetFrozen()
 		t.Closed = before.GetClosed() || after.GetClosed()
 		t.RecordsKeyspace = after.GetRestore().GetRecordsKeyspace()
+		for i, p := range after.GetUndone()[:min(len(after.GetUndone()), len(t.Undone))] {
+			t.Undone[i] = coord.UndonePeriod{From: p.GetFrom(), To: p.GetTo()}
+		}
+
 		unfinished := cmp.Or(before.GetRestore().GetRestoring(), after.GetRestore().GetRestoring()) != ""
 		b.halfRestored[id] = unfinished || before.GetRestore().GetRestored() != after.GetRestore().GetRestored()
 	}

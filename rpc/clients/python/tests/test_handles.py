@@ -12,6 +12,7 @@ from conftest import Connect, Handler, Relay, Serve, eventually, failure, short_
 
 import pairdb
 from pairdb import AsyncClient, Client
+from pairdb._errors import error_for
 from pairdb.testing import Cluster
 
 PATH = rb" (/v1/[^ ?]+)"
@@ -143,10 +144,15 @@ def test_frozen_tenant_is_no_conflict(connect: Connect, serve: Serve) -> None:
         assert (type(error), error.outcome, error.attempts) == (pairdb.TenantFrozen, "not_applied", 1)
 
 
-@pytest.mark.parametrize("field", ["frozen", "audit"])
+def test_closed_tenant_is_temporary() -> None:
+    error = error_for("TENANT_CLOSED", "")
+    assert (type(error), error.temporary) == (pairdb.TenantClosed, True)
+
+
+@pytest.mark.parametrize("field", ["frozen", "closed", "audit"])
 def test_tenant_has_its_switches(serve: Serve, field: str) -> None:
     described = response(200, tenant_id="a", replication_factor=3, created_at=1, **{field: True})
     with Client(serve(answering(b"GET", described))) as db:
         tenant = db.get_tenant("a")
     assert tenant
-    assert (tenant.frozen, tenant.audit) == (field == "frozen", field == "audit")
+    assert (tenant.frozen, tenant.closed, tenant.audit) == (field == "frozen", field == "closed", field == "audit")

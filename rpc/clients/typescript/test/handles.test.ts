@@ -119,10 +119,20 @@ test("a frozen tenant is no conflict, and is not retried", async () => {
   assert.equal(runs, 1);
 });
 
-test("a tenant says whether it is frozen and audited", async () => {
-  for (const field of ["frozen", "audit"]) {
+test("a write waits for a closed tenant", async () => {
+  let refusals = 2;
+  const { client } = proxied((pass, { body }) => (body && refusals-- > 0 ? refusal(503, "TENANT_CLOSED") : pass()));
+  await client.put("k", 1);
+  assert.equal(refusals, -1);
+});
+
+test("a tenant says whether it is frozen, closed and audited", async () => {
+  for (const field of ["frozen", "closed", "audit"]) {
     const { client } = proxied(() => Response.json({ tenant_id: "a", created_at: 1, [field]: true }));
     const tenant = await client.getTenant("a");
-    assert.deepEqual([tenant?.frozen, tenant?.audit], [field === "frozen", field === "audit"]);
+    assert.deepEqual(
+      [tenant?.frozen, tenant?.closed, tenant?.audit],
+      [field === "frozen", field === "closed", field === "audit"],
+    );
   }
 });
