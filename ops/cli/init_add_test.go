@@ -72,6 +72,7 @@ func TestInit_AddWritesWhatInitWouldHave(t *testing.T) {
 		got := tree(t, ".")
 		for path, text := range want {
 			text = strings.ReplaceAll(text, want["admin.token"], got["admin.token"])
+			text = strings.ReplaceAll(text, want["monitor.token"], got["monitor.token"])
 			if _, ok := got[path]; !ok || (got[path] != text && filepath.Ext(path) != ".pem") {
 				t.Errorf("%s is\n%s\nwant\n%s", path, got[path], text)
 			}

@@ -52,6 +52,7 @@ func TestInit_ReplaceWritesWhatInitWouldHave(t *testing.T) {
 		got := tree(t, ".")
 		for path, text := range got {
 			text = strings.ReplaceAll(text, got["admin.token"], want["admin.token"])
+			text = strings.ReplaceAll(text, got["monitor.token"], want["monitor.token"])
 			if _, ok := want[path]; !ok || (want[path] != text && filepath.Ext(path) != ".pem") {
 				t.Errorf("%s is\n%s\nwant\n%s", path, text, want[path])
 			}
