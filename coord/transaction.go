@@ -69,6 +69,8 @@ type TransactionRequest struct {
 	LockLate bool
 	// Guards are internal keys (see GuardKey) that Run may read and change too. They count towards no limit.
 	Guards []string
+	// Blind promises that neither the changes nor the response of Run depend on the values that it finds.
+	Blind bool
 	// TakesLocks rules out a commit in one round.
 	TakesLocks bool
 	// IgnoresFreeze and Uncharged are the same as in UpdateRequest. The values of Reads may be charged all the same.

@@ -191,6 +191,7 @@ func (e *executor) runBundle(b *bundle, group *entry.Group) (ended bool) {
 	b.Writes = b.keys.Writes
 	b.Bytes = b.keys.Bytes
 	b.Operations = b.operations()
+	b.Blind = !slices.ContainsFunc(b.jobs, func(j *job) bool { return !j.Blind() })
 	b.Run = b.run
 
 	o := e.newOperation()

@@ -59,6 +59,7 @@
 // happens after the expiry, although it may commit much later. Locks hide that delay, because reads wait for them.
 // The promises of a round hold back only the reads that find their own key expired. So the invariant is that a
 // transaction takes locks if it finds a live value with an expiry, and has another key of the client.
+// The exception is a blind transaction, which does the same whatever it finds.
 //
 // Rounds of release 0.6.0 lack that rule. For their sake, a transaction relies on an expiry only if a read has reported
 // it before the transaction's last check began. That read has waited for any round that has found the value live.

@@ -211,6 +211,9 @@ func (k *key) guardsOtherKeys() bool {
 		return false
 	}
 	for _, tx := range k.users {
+		if tx.Blind {
+			continue // Such a member has the same effect after the expiry, and so need not come before it.
+		}
 		for name := range tx.keys {
 			if name != k.name && !coord.IsInternalKey(name) {
 				return true

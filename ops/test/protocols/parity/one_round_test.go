@@ -78,3 +78,20 @@ func TestScriptsWithAKeyOutsideKEYSCommitInOneRound(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyBlindPipelinesReplaceExpiringValuesInOneRound(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		for range 2 {
+			c.expect("SET a 1 EX 100 -> OK", "SET b 1 EX 100 -> OK")
+			time.Sleep(10 * time.Millisecond) // The releases reach the replicas.
+		}
+		if commits := s.Commits(); commits.WithLocks() > 0 {
+			t.Errorf("plain SETs have taken locks: %v", commits)
+		}
+
+		c.expect("SET a 2 XX -> OK", "SET b 2 -> OK")
+		if commits := s.Commits(); commits.Paths[coord.PathExpiry] != 1 {
+			t.Errorf("a SET that relies on a live value has not taken locks: %v", commits)
+		}
+	})
+}

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -65,6 +66,14 @@ func (t *Task) Composable() bool {
 	}
 	script := t.Script()
 	return script == nil || script.Unfinished != nil
+}
+
+// Blind reports whether the command does the same whatever its keys hold.
+func (t *Task) Blind() bool {
+	return !slices.ContainsFunc(t.Steps, func(s Step) bool {
+		_, plain := s.Op.(*Put)
+		return !plain
+	})
 }
 
 // BadArguments returns the result of parsing an invalid command: a Task that only replies with an error.
