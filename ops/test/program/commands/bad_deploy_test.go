@@ -162,8 +162,8 @@ func TestUndoOfABadDeployByItsSubject(t *testing.T) {
 	s.Expect(0, "600 to restore\n      400 to delete\n        0 in conflict", append(undo, "-plan")...)
 	s.killHalfway(undo)
 	undone := s.Run(append(undo, "-json")...)
-	if n := strings.Count(undone, `"action":"none"`); n == 0 || n == 1000 {
-		t.Errorf("the undo was killed after %d keys, and not halfway", n)
+	if n := strings.Count(undone, `"action":"none"`); n != 1000 {
+		t.Errorf("the killed undo has written %d keys, want all", n)
 	}
 	stopWriting()
 	must.Succeed(t, writers.Wait())

@@ -97,39 +97,57 @@ func (s undoSite) killHalfway(args []string) {
 
 func TestUndoOfBadWritesAmongGoodOnes(t *testing.T) {
 	t.Parallel()
-	for _, rule := range []string{"key", "tag", "tenant"} {
+	for rule, bad := range map[string]int{"key": 1000, "tag": 1001, "tenant": 1000} {
 		t.Run(rule, func(t *testing.T) {
 			s := newUndoSite(t, rule)
 			s.load(100, 1300, "first")
 			s.backUp()
 			s.load(500, 600, "second")
 			from := s.backUp()
-			s.load(1000, 1200, "good")
+			s.load(bad, bad+200, "good")
 			want := s.values()
-			keys := []string{"-keys", s.load(0, 400, "bad"), "-keys", s.load(400, 1000, "bad")}
+			keys := []string{"-keys", s.load(0, 400, "bad"), "-keys", s.load(400, bad, "bad")}
 			to := s.backUp()
 			damaged := s.values()
 
 			undo := s.undo(from, to, keys...)
-			s.Expect(0, "900 to restore\n      100 to delete\n        0 in conflict\n      200 left alone",
-				append(undo, "-plan")...)
+			plan := fmt.Sprint(bad-100, " to restore\n      100 to delete\n        0 in conflict\n      200 left alone")
+			s.Expect(0, plan, append(undo, "-plan")...)
 			s.killHalfway(undo)
-			if half := s.values(); maps.Equal(half, want) || maps.Equal(half, damaged) {
-				t.Fatal("the undo was not interrupted halfway")
+			if bad > 1000 {
+				s.Expect(1, "TENANT_CLOSED", "get", "-tenant", "shop", "-timeout", "1s", orderKey(0))
+			} else if !maps.Equal(s.values(), want) {
+				t.Fatal("the undo has reported a key, but not written all")
 			}
 			lines := s.Run(append(undo, "-json")...)
-			if n := strings.Count(lines, "\n"); n != 1000 || !maps.Equal(s.values(), want) {
+			if n := strings.Count(lines, "\n"); n != bad || !maps.Equal(s.values(), want) {
 				t.Fatalf("wrong values after an undo of %d keys", n)
 			}
 
 			s.Run("put", "-tenant", "shop", "later", "good")
 			damaged["later"] = "good"
-			s.Expect(0, "1000 restored", s.undo(to, s.backUp("-full"), "-keys", s.file(lines))...)
+			s.Expect(0, fmt.Sprint(bad, " restored"), s.undo(to, s.backUp("-full"), "-keys", s.file(lines))...)
 			if !maps.Equal(s.values(), damaged) {
 				t.Error("wrong values after the undo of the undo")
 			}
 		})
 	}
+}
+
+func TestUndoWiderThanItsPeriodOnlyShowsItsPlan(t *testing.T) {
+	t.Parallel()
+	s := newUndoSite(t, "key")
+	from := s.backUp()
+	s.Run("put", "-tenant", "shop", "cart", "bad")
+	end := archive.FormatMoment(time.Now())
+	s.Run("put", "-tenant", "shop", "order", "good")
+	to := s.backUp()
+
+	plan, _, code := s.Command(s.undo(from, end)...)
+	if code != 1 || !strings.Contains(plan, "-tenant shop -from "+from+" -to "+to) || len(s.values()) != 2 {
+		t.Fatalf("exit %d, with the keys %v, and the plan:\n%s", code, s.values(), plan)
+	}
+	s.Expect(0, "2 deleted", s.undo(from, to)...)
 }
 
 // The test runs the page's command, compares the plan, and runs the command that the plan suggests.
