@@ -141,8 +141,8 @@ func (e *executor) mayJoin(b *bundle, j *job) bool {
 		return false
 	}
 
-	// A script works on the stored form of its value, which the working copy lacks after a change.
-	if j.Script() != nil && slices.Contains(b.keys.Writes, j.Steps[0].Key) {
+	// A script works on the stored form of its value, and would bypass what earlier commands have decoded.
+	if j.Script() != nil && slices.Contains(b.keys.Keys(), j.Steps[0].Key) {
 		return false
 	}
 

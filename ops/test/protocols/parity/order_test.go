@@ -166,3 +166,11 @@ func TestNoCommandOnKeysFollowsAListingInABlock(t *testing.T) {
 		c.expect("MULTI -> OK", "SET l v -> QUEUED", "DBSIZE -> QUEUED", "PING -> QUEUED", "EXEC -> [OK 2 PONG]")
 	})
 }
+
+func TestPipelineSeesWhatAScriptHasStored(t *testing.T) {
+	withRedis(t, settings{}, func(_ *site, c *redisClient) {
+		c.expect("HSET h f old -> 1")
+		c.expect("HGET h f -> old", "EVAL return(redis.call('hset','h','f','new')) 0 -> 0", "HGET h f -> new",
+			"HSET h g 1 -> 1", "EVAL return(redis.call('hlen','h')) 0 -> 2")
+	})
+}
