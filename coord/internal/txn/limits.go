@@ -27,6 +27,10 @@ func (k *key) lockableBytes() int {
 	for _, tx := range k.users {
 		keys = max(keys, len(tx.keys))
 	}
+	if keys > minWindow {
+		// Large values are locked only once initialWindow knows of them.
+		return min(coord.MaxCollectedBytes/keys, largeValue)
+	}
 	return coord.MaxCollectedBytes / keys
 }
 

@@ -298,3 +298,13 @@ func TestLargeValueAmongManyKeysIsLockedAndChanged(t *testing.T) {
 		c.expect("EXISTS " + keys[0] + " -> 0")
 	})
 }
+
+func TestDeleteLocksFewLargeValuesAtOnce(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		keys := s.Fill("job/", 30, strings.Repeat("j", 2*largeBytes))
+		for _, n := range s.Nodes() {
+			n.Intercept(crowded{n.Store(), new(atomic.Int32)})
+		}
+		c.expect("DEL " + strings.Join(keys, " ") + " -> 30")
+	})
+}
