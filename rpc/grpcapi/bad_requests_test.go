@@ -348,6 +348,17 @@ func badRequests() []badRequest {
 		"contents without a plan": func(m *coordinatorpb.UndoChangesRequest) {
 			m.WithContents = true
 		},
+		"transaction without a key": func(m *coordinatorpb.UndoChangesRequest) {
+			m.Transaction = new(coordinatorpb.UndoTransaction)
+		},
+		"transaction in a plan": func(m *coordinatorpb.UndoChangesRequest) {
+			m.Plan = true
+			m.Transaction = &coordinatorpb.UndoTransaction{IdempotencyKey: "i"}
+		},
+		"transaction with a repeated key": func(m *coordinatorpb.UndoChangesRequest) {
+			m.Transaction = &coordinatorpb.UndoTransaction{IdempotencyKey: "i"}
+			m.Changes = slices.Repeat(m.Changes, 2)
+		},
 		"too many contents": func(m *coordinatorpb.UndoChangesRequest) {
 			m.Plan = true
 			m.WithContents = true
