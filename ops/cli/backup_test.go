@@ -84,7 +84,7 @@ func (r *restores) start(t *testing.T) string {
 			if !r.exists {
 				return nil, failure(codes.NotFound, "TENANT_NOT_FOUND", "", "no such tenant")
 			}
-			return &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop", ReplicationFactor: 3, Restore: r.state}, nil
+			return &pb.GetTenantResponse{TenantId: "shop", Keyspace: "shop", Restore: r.state}, nil
 		case *pb.SetTenantRequest:
 			r.state = q.Restore
 			return new(pb.SetTenantResponse), nil

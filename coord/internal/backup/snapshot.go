@@ -44,7 +44,6 @@ func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder, reads *ra
 	r := &snapshotReader{cut: req.Snapshot, judge: newJudge(decode, req.Verdicts), excluded: map[string]error{}}
 	r.snapshot = r.cut.Snapshot
 	r.reads = reads
-	r.records = req.Records
 	if req.Since != nil {
 		r.base = r.cut.Base
 		if r.base == nil || r.base.Snapshot != req.Since.Snapshot {
@@ -53,6 +52,7 @@ func newSnapshotReader(req *coord.ExportRequest, decode CommitDecoder, reads *ra
 				coord.ErrInvalidRequest)
 		}
 	}
+	r.records = req.Records
 	return r, nil
 }
 

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
-	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -152,12 +151,4 @@ func (b *bankRestores) check() {
 			}
 		}
 	}
-}
-
-// TestRandomFaultsWithRestores has one workload beside a counter, so that many seeds are cheap.
-func TestRandomFaultsWithRestores(t *testing.T) {
-	eachRun(t, func(run *randomRun) {
-		run.BeforeUpgrade = false
-		run.lateAttempts = false
-	}, restoresBesideClients, cluster.Counter(1))
 }

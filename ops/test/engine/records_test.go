@@ -111,7 +111,7 @@ var recordScenarios = []scenario{
 		w.Logf("the watch has ended: %v", ended())
 		expect(w, "the keys", fmt.Sprint(slices.Sorted(maps.Keys(seen))), "[x y z]")
 	}},
-	{withRecords + "backups omit them", finds(mutant.RecordsVisible), func(w *world) {
+	{withRecords + "an export has them only on request", finds(mutant.RecordsVisible), func(w *world) {
 		var backup *cluster.Backup
 		for _, key := range []string{"x", "y"} {
 			w.a.putOnce(key)

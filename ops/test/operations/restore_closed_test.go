@@ -143,7 +143,11 @@ func TestBackup_RestoreOpensNoTenantThatAnOperatorHasClosed(t *testing.T) {
 		s.signUp("shop")
 		s.write("shop", "k", "v")
 		open := s.save(filepath.Join(dir, "open"), "")
-		s.set(&pb.SetTenantRequest{Closed: new(true)})
+		s.beforeImports(func() error {
+			s.set(&pb.SetTenantRequest{Closed: new(true)})
+			return nil
+		}).mustRestore(onlyShop, open)
+		s.expect("closed during the restore", s.read("shop", "k"), tenantClosed)
 		closed := s.save(filepath.Join(dir, "closed"), "")
 		s.expect("closed before the restore", s.mustRestore(onlyShop, open).Closed, "[shop]")
 		s.leave("shop")

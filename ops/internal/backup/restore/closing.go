@@ -136,6 +136,7 @@ func (r *job) finish(ctx context.Context, t *target) error {
 			t.id)
 	}
 
+	t.state.Reopens = !now.GetClosed() || now.GetRestore().GetReopens() // An operator may have closed it meanwhile.
 	flaw := r.flawOf(t, duplicates)
 	reason := r.reasonToStayClosed(t)
 	req := &pb.SetTenantRequest{Restore: &pb.RestoreState{
