@@ -159,6 +159,8 @@ func TestCredentials(t *testing.T) {
 		"token -authority ca -subject ada -role admin")
 	expect(ExitDone, "created an authority in ca", "certs -authority ca")
 	expect(ExitUsage, "add -role host", "certs -authority ca a")
+	expect(ExitUsage, "add -role host", "certs -authority ca localhost,a")
+	expect(ExitDone, "created hosts/localhost/host.pem", "certs -authority ca localhost,127.0.0.2")
 	expect(ExitDone, "created hosts/a/host.pem", "certs -authority ca -role host a b,10.0.0.2")
 	expect(ExitDone, "renewed hosts/b/host.pem", "certs -authority ca b")
 	expect(ExitDone, "created apps/shop/client.pem", "certs -authority ca -out apps -role client shop")

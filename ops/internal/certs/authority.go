@@ -121,7 +121,8 @@ var ErrNoRole = errors.New("a new certificate needs a role")
 
 // Issue writes the files of one holder to the directory out/names[0]: a certificate that lasts ttl, its key, and the
 // authority's public files. An existing certificate is renewed. It keeps its role, its names and its key, so a
-// process never finds a certificate and a key that do not match. Only a new certificate needs a role.
+// process never finds a certificate and a key that do not match. Only a new certificate needs a role, and
+// not even that if all its names are loopback addresses.
 func (a *Authority) Issue(out string, names []string, role string, ttl time.Duration) (Issued, error) {
 	if err := validateNames(names); err != nil {
 		return Issued{}, err
@@ -143,6 +144,9 @@ func (a *Authority) Issue(out string, names []string, role string, ttl time.Dura
 		issued.Role = held
 		issued.Renewed = true
 		names = slices.Concat(names, namesOf(old.Leaf))
+	}
+	if issued.Role == "" && allLoopback(names) {
+		issued.Role = HostRole // These names are of a trial's server, and say nothing about an application.
 	}
 	if issued.Role == "" {
 		// A default would give an application a host's certificate, which opens all storage nodes.
@@ -201,6 +205,11 @@ func namesOf(certificate *x509.Certificate) []string {
 }
 
 func loopback() []string { return []string{"localhost", "127.0.0.1", "::1"} }
+
+func allLoopback(names []string) bool {
+	isOther := func(name string) bool { return name != "localhost" && !net.ParseIP(name).IsLoopback() }
+	return !slices.ContainsFunc(names, isOther)
+}
 
 // sign writes a certificate to base.pem, for the key in base-key.pem, and returns the expiry. A missing key is created.
 func (a *Authority) sign(
