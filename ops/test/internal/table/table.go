@@ -3,6 +3,7 @@ package table
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -45,7 +46,33 @@ func Corrupt(content []byte, token ring.Token) (offset uint64, err error) {
 	if len(ends) < 3 {
 		return 0, fmt.Errorf("the records fill only %d blocks", len(ends))
 	}
-	offset = ends[min(max(nearest, 1), len(ends)-2)-1] + 10
+	offset, err = blockAt(r, ends[min(max(nearest, 1), len(ends)-2)-1])
+	if err != nil {
+		return 0, err
+	}
+	offset += 10
 	content[offset] ^= 0xff
 	return offset, nil
+}
+
+// blockAt returns the offset of the data block that begins at a result of EstimateDiskUsage. That estimate includes a
+// share of the value blocks, which a table has if a snapshot has kept older versions.
+func blockAt(r *sstable.Reader, estimate uint64) (uint64, error) {
+	properties, err := r.ReadPropertiesBlock(context.Background(), nil)
+	if err != nil {
+		return 0, err
+	}
+	layout, err := r.Layout()
+	if err != nil {
+		return 0, err
+	}
+
+	const rounding = 2
+	offset := estimate * properties.DataSize / (properties.DataSize + properties.ValueBlocksSize)
+	for _, block := range layout.Data {
+		if block.Offset+rounding >= offset {
+			return block.Offset, nil
+		}
+	}
+	return 0, fmt.Errorf("no block begins at byte %d", offset)
 }
