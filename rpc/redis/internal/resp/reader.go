@@ -17,7 +17,7 @@ const (
 )
 
 const (
-	idleBuffer = 1 << 10 // An idle connection keeps a buffer of this size.
+	idleBuffer = 1 << 10 // A connection begins with a buffer of this size.
 	// A read buffer of at least this size counts against the memory limit. An AUTH command fits into less.
 	largeBuffer = 32 << 10
 )
@@ -157,7 +157,12 @@ func (r *Reader) Fill() error {
 		if err := r.move(max(idleBuffer, 2*rest)); err != nil {
 			return err
 		}
-	case len(r.buf) < cap(r.buf):
+	case len(r.buf) < cap(r.buf) && rest > 0:
+	case len(r.buf) == cap(r.buf) && 2*cap(r.buf) < largeBuffer:
+		// The commands of one read share a transaction, so a client that fills the buffer gets a larger one.
+		if err := r.move(2 * cap(r.buf)); err != nil {
+			return err
+		}
 	case r.start > cap(r.buf)/2 || rest == 0:
 		copy(r.buf, r.buf[r.start:])
 		r.at = r.at - r.start

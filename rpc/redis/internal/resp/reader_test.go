@@ -111,3 +111,44 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+// arrivals is input that arrives in parts, of which a read never gets two.
+type arrivals []*strings.Reader
+
+func (a *arrivals) Read(b []byte) (int, error) {
+	if (*a)[0].Len() == 0 {
+		*a = (*a)[1:]
+	}
+	return (*a)[0].Read(b)
+}
+
+type unlimited struct{}
+
+func (unlimited) HasRoom(int) bool { return true }
+func (unlimited) Hold(int)         {}
+
+func TestRepeatedPipelineComesToFitOneRead(t *testing.T) {
+	const commands, pipelines = 64, 10
+	var input arrivals
+	for range pipelines {
+		input = append(input, strings.NewReader(strings.Repeat("SET key "+strings.Repeat("v", 100)+"\r\n", commands)))
+	}
+
+	r := NewReader(&input, unlimited{})
+	reads := 0
+	for parsed := 0; parsed < commands*pipelines; {
+		_, more, err := r.Next()
+		if more {
+			reads++
+			err = r.Fill()
+		} else {
+			parsed++
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if reads > pipelines+3 {
+		t.Errorf("%d pipelines have needed %d reads", pipelines, reads)
+	}
+}
