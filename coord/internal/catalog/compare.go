@@ -72,7 +72,7 @@ func (c *Catalog) converge(ctx context.Context, s scope, p timeouts, k compariso
 		case lost && k.consulted != k.known.topology.ID():
 			// The nodes may know more than this coordinator. A store that was restored without that could issue an
 			// epoch a second time.
-			err = c.consult(ctx, p, &k, &stored)
+			err = c.consultMajority(ctx, p, &k, &stored)
 		case lost:
 			_, err = c.restore(ctx, k.restoration(&stored), &stored)
 		case last != nil && last.stored.topology.ID() == stored.topology.ID():
@@ -142,16 +142,23 @@ func (c *Catalog) escalate(ctx context.Context, p timeouts, part comparison, res
 
 // consult asks the nodes of the newest known topology before that topology is written back to the metadata store.
 // The write gives the topology a higher version, which would hide a later topology that only the nodes have.
-// So consult needs a majority of them.
-func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) error {
+func (c *Catalog) consult(ctx context.Context, p timeouts, k *comparison, stored *state) (*round, error) {
 	k.known.merge(stored)
 	k.consulted = k.known.topology.ID()
 	r, err := c.copies.exchange(ctx, everything, k.known.clone(), p)
+	if err == nil {
+		k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
+	}
+	return r, err
+}
+
+// consultMajority is like consult, but fails with ErrDiverged if the nodes that respond may all lack an acknowledged
+// change. Only an operator may accept that.
+func (c *Catalog) consultMajority(ctx context.Context, p timeouts, k *comparison, stored *state) error {
+	r, err := c.consult(ctx, p, k, stored)
 	if err != nil {
 		return err
 	}
-
-	k.absorb(r) // Two rings that claim one epoch are dealt with later, after the metadata store is restored.
 	if k.known.topology.ID() != k.consulted {
 		return nil // The nodes of the newer topology are asked next.
 	}

@@ -118,7 +118,7 @@ func (c *Catalog) takeOver(ctx context.Context, k *comparison, stored *state, ep
 	for step := 0; !plan && step < maxSteps && k.consulted != k.known.topology.ID(); step++ {
 		// The named nodes may lag. The store is left out, because a fenced store's topology must not reach the nodes.
 		named := k.reached
-		if err := c.consult(ctx, decisive, k, new(state)); err != nil {
+		if _, err := c.consult(ctx, decisive, k, new(state)); err != nil {
 			return err
 		}
 		k.reached = named
