@@ -159,7 +159,7 @@ func TestWhatOverflowsTheJournal(t *testing.T) {
 	}{
 		"many keys": {func(i int) string { return fmt.Sprint(i) }, 1},
 		"hot keys":  {func(i int) string { return fmt.Sprint(i % 10) }, 0},
-		"receipts":  {func(i int) string { return coord.ReceiptKey(fmt.Sprint(i)) }, 0},
+		"leases":    {func(i int) string { return coord.LeaseKey(fmt.Sprint(i)) }, 0},
 	} {
 		virtualtime.Test(t, func(t *testing.T) {
 			n := openTestNode(t, NodeOptions{})

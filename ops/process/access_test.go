@@ -360,6 +360,7 @@ func request(d protoreflect.MessageDescriptor) proto.Message {
 		case f.Name() == "range", d.Name() == "Comparison" && f.Name() == "fencing_token": // a key instead
 		case f.Name() == "verdicts", f.Name() == "earlier_marks": // none
 		case d.Name() == "PipelineOperation" && (f.Name() == "list" || f.Name() == "query"): // It is a write.
+		case d.Name() == "UndoChangesRequest" && f.Name() == "transaction": // key by key
 		case f.Name() == "resume_tokens", f.Name() == "shard": // none
 		case f.Name() == "snapshot" && f.Kind() == protoreflect.BytesKind:
 			m.Set(f, protoreflect.ValueOfBytes([]byte(`{"mark":{"snapshot":1},"ring":[{}]}`)))

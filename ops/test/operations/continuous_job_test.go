@@ -98,9 +98,9 @@ func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
 			s.Put(n.ID, "was down")
 			s.Put("last", n.ID)
 			s.expectBackup(log, "minute")
+			times = append(times, time.Now().Format(time.RFC3339))
 			n.Start()
 			time.Sleep(20 * time.Second)
-			times = append(times, time.Now().Format(time.RFC3339))
 		}
 		s.expectBackup(log, "minute")
 		if got := s.Engine().Counters().BackupInterval; got != time.Minute {
@@ -112,7 +112,7 @@ func TestBackup_OnlyAChangedRingForcesAFullBackup(t *testing.T) {
 		for _, n := range s.Nodes() {
 			s.expectValue("copy", n.ID, "was down")
 		}
-		s.Must(s.command(ctx, other, "undo", s.place, "-tenant", cluster.Tenant, "-from", times[0], "-to", times[1]))
+		s.Must(s.command(ctx, other, "undo", s.place, "-tenant", cluster.Tenant, "-from", times[0], "-to", times[2]))
 		s.expectValue(cluster.Tenant, "last", "n1")
 
 		s.Await(s.Add(s.NewNode()))
