@@ -39,7 +39,8 @@ const ClusterVersion6 ClusterVersion = 6
 // items[].sku, and a scan of entries can have MaxAlternatives.
 const ClusterVersion7 ClusterVersion = 7
 
-// ClusterVersion8 is the cluster version of release 0.8.0. With it, a tenant can be closed.
+// ClusterVersion8 is the cluster version of release 0.8.0. With it, a tenant can be closed, backups have revocations
+// and idempotency records, and page tokens are sealed.
 const ClusterVersion8 ClusterVersion = 8
 
 const epochsPerVersion = 1_000_000_000
