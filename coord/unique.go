@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/pairdb/coordinator/ring"
 )
 
 // MaxTakenValues limits the values of unique indexes that one transaction gives to keys.
@@ -73,7 +75,8 @@ type UniqueCursor struct {
 	Stage     UniqueStage
 	FlaggedIn uint64        // FlaggedIn is that of the Index, once it is unique.
 	Waited    time.Duration // Waited sums up the coordinators' sleep, so that no two clocks are compared.
-	Repaired  int           // Repaired counts the parts of the ring whose replicas were compared after the wait.
+	// Unrepaired is the part of the ring that is repaired next, after the wait. It is nil until then.
+	Unrepaired *ring.Span `json:",omitempty"`
 
 	Tenant string // Tenant is the one that is being checked.
 	Start  []byte // Start is the lowest key of that tenant which may be unchecked.

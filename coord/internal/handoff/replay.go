@@ -9,6 +9,7 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/term"
 )
 
 const (
@@ -121,7 +122,8 @@ func (h *Handoff) deliver(ctx context.Context, hints []coord.Hint) (settled []co
 	return settled, failure
 }
 
-// targets returns the nodes that must store a hint before it can be dropped. There are none if its tenant was deleted.
+// targets returns the nodes that must store a hint before it can be dropped. There are none if its tenant was deleted,
+// or if it may have become a duplicate.
 func (h *Handoff) targets(ctx context.Context, v *cluster.View, hint *coord.Hint) ([]*cluster.Peer, error) {
 	id := coord.TenantOfKeyspace(hint.Keyspace)
 	tenant, err := h.cluster.Tenants.Cached(ctx, id, v.Topology.TenantsEpoch)
@@ -135,6 +137,15 @@ func (h *Handoff) targets(ctx context.Context, v *cluster.View, hint *coord.Hint
 	case !v.Serves(tenant):
 		// The tenant's replication factor belongs to a newer ring, so this one could name the wrong replicas.
 		return nil, fmt.Errorf("%w: the ring is older than tenant %q", coord.ErrMetadataUnavailable, id)
+	}
+
+	if !hint.Committed {
+		// A write in doubt may be on no replica, and so have escaped the check of a unique index that was declared
+		// since. Only under a lease does the View show that index.
+		current, _, err := h.cluster.Tenants.Await(ctx, id, time.Time{})
+		if err != nil || term.HasUniqueIndex(current.Topology.Indexes, id, hint.Key) {
+			return nil, err
+		}
 	}
 
 	var where cluster.Placement

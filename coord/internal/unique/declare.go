@@ -2,7 +2,6 @@ package unique
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -20,8 +19,6 @@ const (
 	pageTime = time.Second
 	// maxPause is the longest sleep between two looks at a build, or at the running requests.
 	maxPause = 250 * time.Millisecond
-	// repairParts is the number of steps in which the ring is repaired. It is a power of two.
-	repairParts = 16
 )
 
 // Declarer makes indexes unique. It keeps no state, so a declaration can go on at any coordinator, and can begin again
@@ -159,34 +156,13 @@ func (d *declaration) flagOnceBuilt(ctx context.Context) (err error) {
 func (d *declaration) outwaitEarlierWrites(ctx context.Context) error {
 	tenants := d.Enforcer.Cluster.Tenants
 	left := tenants.PermitLife() + d.Enforcer.WriteTimeout - d.cursor.Waited
-	if left <= 0 || d.cursor.Repaired > 0 || (tenants.Alone(ctx) && d.Enforcer.idle()) {
+	if left <= 0 || d.cursor.Unrepaired != nil || (tenants.Alone(ctx) && d.Enforcer.idle()) {
 		return d.repairNextPart(ctx)
 	}
 
 	pause := min(d.pause.Next(), left)
 	d.cursor.Waited += pause
 	return sleep(ctx, pause)
-}
-
-// repairNextPart ends the stage once all replicas agree. An earlier write that has failed, or had the level one, may
-// lie on a single replica. The check could miss that version, and a later read would spread it.
-func (d *declaration) repairNextPart(ctx context.Context) error {
-	const width = ^ring.Token(0)/repairParts + 1
-	first := ring.Token(d.cursor.Repaired) * width
-	err := d.Repair(ctx, ring.Span{First: first, Last: first + width - 1})
-	if errors.Is(err, coord.ErrReplicaUnavailable) {
-		err = fmt.Errorf("%w: %w", coord.ErrNoQuorum, err)
-	}
-	if err != nil {
-		return fmt.Errorf("the index refuses new duplicates, but the search for older ones needs all storage nodes, "+
-			"and no migration; create the index again later: %w", err)
-	}
-
-	d.cursor.Repaired++
-	if d.cursor.Repaired >= repairParts {
-		d.cursor.Stage = coord.UniqueChecking
-	}
-	return nil
 }
 
 // idle reports whether both kinds of requests for which a declaration waits have ended at this coordinator: first all
