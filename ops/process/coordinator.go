@@ -210,7 +210,7 @@ func (c *coordinator) start(ctx context.Context) error {
 		Rejections: &c.rejections, Collections: &c.collections,
 		TenantLimits: c.cfg.Gate.TenantLimits, TraceMessage: grpcapi.TraceMessage,
 		Authorize: c.authorizeOperator(), ShowKeys: c.dev, API: consoleAPI(c.cfg, api.Handler()),
-		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped,
+		Redis: c.addresses.Redis, HTTP: c.addresses.HTTP, Stopped: stopped, ConfirmToken: c.gate.ConfirmToken,
 	})
 	c.serveOps(operators, c.opsOptions())
 	if c.server, err = c.serveClients(clients, connections); err != nil {

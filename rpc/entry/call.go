@@ -187,7 +187,7 @@ func (g *Gate) serve(ctx context.Context, c *Call, token Token, handle func(cont
 	}
 
 	if c.Method.confirmsToken {
-		if err := g.confirmToken(ctx, c.Caller); err != nil {
+		if err := g.ConfirmToken(ctx, c.Caller); err != nil {
 			return err
 		}
 	}

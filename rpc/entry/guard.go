@@ -16,10 +16,16 @@ import (
 
 var errTokenRevoked = fmt.Errorf("%w: %w", errUnauthenticated, auth.ErrRevoked)
 
-// confirmToken fails if the caller's token was revoked, or if the coordinator is cut off and cannot tell.
-func (g *Gate) confirmToken(ctx context.Context, c *Caller) error {
+// ConfirmToken fails if the caller's token was revoked, or if the coordinator is cut off and cannot tell.
+func (g *Gate) ConfirmToken(ctx context.Context, c *Caller) error {
+	if c == nil {
+		return nil
+	}
+	if !g.IsOpen() {
+		return g.Traffic.Closed()
+	}
 	confirm := g.engine().ConfirmTokens
-	if c == nil || confirm == nil {
+	if confirm == nil {
 		return nil
 	}
 	if err := confirm(ctx); err != nil {

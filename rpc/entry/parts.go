@@ -92,6 +92,10 @@ func resume(ctx context.Context) error {
 func (g *Gate) keyspaceOf(ctx context.Context, id string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, g.opts.ReadTimeout)
 	defer cancel()
+	// Those who wait for a lease share what they have read, so the engine may not see this request at all.
+	if err := g.ConfirmToken(ctx, callerOf(ctx)); err != nil {
+		return "", err
+	}
 	tenant, err := g.engine().Tenants.Cached(ctx, id, 0)
 	if err != nil {
 		return "", err

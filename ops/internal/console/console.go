@@ -20,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/verdict"
 	"github.com/pairdb/coordinator/rpc/collection"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
+	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 )
 
@@ -89,6 +90,8 @@ type Options struct {
 	// If Authorize is nil, no token is needed, and keys are shown only with ShowKeys.
 	Authorize func(role string, next http.Handler) http.Handler
 	ShowKeys  bool
+	// ConfirmToken is entry.Gate.ConfirmToken, and may be nil without Authorize.
+	ConfirmToken func(context.Context, *entry.Caller) error
 
 	// Redis and HTTP are the listen addresses of the two protocols, or empty for a disabled protocol.
 	Redis, HTTP string

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"net/http"
 	"time"
 
@@ -178,7 +179,7 @@ func (s *received) next(now time.Time) state {
 	}
 
 	// Without its entries in the audit log, the page still gets the state of the cluster.
-	if !s.showsKeys || s.auditKeys(&e) != nil {
+	if !s.showsKeys || !s.confirmed() || s.auditKeys(&e) != nil {
 		e.Collections = nil
 		for i := range e.Requests {
 			// The error may contain the key.
@@ -187,6 +188,18 @@ func (s *received) next(now time.Time) state {
 		}
 	}
 	return e
+}
+
+// confirmed reports whether the coordinator is sure that the page's token was not revoked. It waits only briefly,
+// because the operator of a coordinator that is cut off needs its state.
+func (s *received) confirmed() bool {
+	confirm := s.console.options.ConfirmToken
+	if confirm == nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(s.console.open, interval/10)
+	defer cancel()
+	return confirm(ctx, s.call.Caller) == nil
 }
 
 // auditKeys records the tenants whose keys a state names.
