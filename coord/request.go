@@ -90,7 +90,7 @@ type ReadRequest struct {
 }
 
 // ReadResult is the value of a key. The receiver owns Value. With ErrKeyNotFound, only Change, Now, Remembered,
-// JustExpired, Lock and Priority are set.
+// JustExpired, EndedAhead, Lock and Priority are set.
 type ReadResult struct {
 	Value []byte
 	Type  ValueType
@@ -105,6 +105,7 @@ type ReadResult struct {
 	Remembered time.Time
 	// JustExpired is set if the key's value has expired, but perhaps not yet by the clock of every coordinator.
 	JustExpired bool
+	EndedAhead  int64 // EndedAhead is the result of Head.EndedAhead.
 	// Lock is a transaction's lock on the key, and Priority the oldest waiting request's claim. The engine has already
 	// waited for locks if necessary.
 	Lock     *Lock
@@ -115,7 +116,7 @@ type ReadResult struct {
 func (r *ReadResult) State(exists bool) State {
 	return State{
 		Exists: exists, Value: r.Value, Type: r.Type, Expires: r.Expires, Change: r.Change,
-		Remembered: r.Remembered, Lock: r.Lock, Priority: r.Priority,
+		Remembered: r.Remembered, Lock: r.Lock, Priority: r.Priority, EndedAhead: r.EndedAhead,
 	}
 }
 

@@ -9,6 +9,8 @@ type State struct {
 	Type    ValueType
 	Expires int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
 	Change  ChangeID // Change identifies the key's last change, even if the key is deleted or expired.
+	// EndedAhead is the result of Head.EndedAhead for an absent key. Only transactions use it.
+	EndedAhead int64
 	// Age is how long a replica has held the value, measured in the node's running time (Heartbeat.Clock).
 	Age time.Duration
 	// Remembered is, for an absent key, until when a later read can detect a write and deletion in between, or zero.

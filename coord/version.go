@@ -98,6 +98,19 @@ func (v *Version) Ended() Version {
 	return ended
 }
 
+// maxEndedAhead is above the difference of any two coordinators' clocks, unless one has jumped.
+const maxEndedAhead = 5 * time.Second
+
+// EndedAhead returns the expiry of a value that was ended by a clock which is ahead of now, or else 0. Whoever sees
+// that the value has expired must take the result for the present, or would find others with the same expiry live.
+func (h *Head) EndedAhead(now time.Time) int64 {
+	expiry := h.Expires + 1
+	if lead := time.Duration(expiry - now.UnixNano()); h.Stripped && lead > 0 && lead < maxEndedAhead {
+		return expiry
+	}
+	return 0
+}
+
 // TakeValue gives v the value of another copy of the same version. The Stripped flag is copied too, so that a
 // value whose expired bytes were dropped does not pass for an empty value.
 func (v *Version) TakeValue(from *Version) {

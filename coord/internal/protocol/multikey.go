@@ -246,7 +246,13 @@ func (m *MultiKey) prepareReply(i int, resp *Response, now Instant, fx *Effects)
 // promised lets the transaction's function run, if it can build on what a majority has returned with its promises.
 func (m *MultiKey) promised(fx *Effects) {
 	// The time is taken only now. From here on, the promises keep others from reporting that a value has expired.
-	m.now = m.hlc.wall()
+	wall := m.hlc.wall()
+	m.now = wall
+	for i := range m.round.found {
+		if ended := m.round.found[i].Held.EndedAhead(wall); ended > m.now.UnixNano() {
+			m.now = time.Unix(0, ended)
+		}
+	}
 
 	for i := range m.round.found {
 		found := &m.round.found[i]

@@ -552,6 +552,7 @@ func (r *Read) respond(fx *Effects) {
 	} else {
 		r.err = coord.ErrKeyNotFound
 		r.result.JustExpired = r.best.Expires > r.passed.UnixNano()
+		r.result.EndedAhead = r.best.EndedAhead(r.wall)
 	}
 
 	r.stage = readResponded

@@ -185,6 +185,7 @@ func (u *Update) stateOf(found *coord.Version, wall time.Time) coord.State {
 // visibleState returns what the head of a version says of its key at the time wall.
 func visibleState(found *coord.Version, wall time.Time) coord.State {
 	state := coord.State{Exists: found.Live(wall), Change: found.Change(), Lock: found.Lock}
+	state.EndedAhead = found.EndedAhead(wall)
 	if state.Exists {
 		state.Type = found.Type
 		state.Expires = found.Expires

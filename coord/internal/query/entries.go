@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -24,6 +25,8 @@ type indexScan struct {
 	excess atomic.Pointer[coord.ScanPage]
 	// lockWaits counts how often the page has waited for locks, and asked the nodes again.
 	lockWaits int
+	// passed is a time that all clocks had passed before the nodes were asked last.
+	passed time.Time
 }
 
 func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
@@ -43,6 +46,7 @@ func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
 
 // next is the source of a page.
 func (s *indexScan) next(ctx context.Context, after string, limit int) (result stretch, err error) {
+	s.passed = s.Cluster.Clock.Passed()
 	responses, shown, err := s.askNodes(ctx, s.request(after, limit))
 	if err != nil {
 		return result, err
@@ -145,7 +149,6 @@ func nameBytes(page *coord.ScanPage) (bytes int) {
 // judge turns the merged entries into candidates.
 func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *evidence) ([]candidate, error) {
 	now := s.Cluster.Clock.Wall()
-	passed := s.Cluster.Clock.Passed()
 	candidates := make([]candidate, len(found))
 	var lacking []*cluster.FoundKey
 	var lackingAt []int
@@ -169,7 +172,7 @@ func (s *indexScan) judge(ctx context.Context, found []cluster.FoundKey, shown *
 			c.state = rejected
 		case !committed:
 			c.state = unread
-		case !entry.Newest.Live(passed):
+		case !entry.Newest.Live(s.passed):
 			c.state = rejected
 		case !entry.Newest.Live(now):
 			c.state = unread // The value may be live by another clock, until a read has stored its expiry.

@@ -102,6 +102,14 @@ func (s *Span) Confirms(earlier *Span) bool {
 	})
 }
 
+// EndedAhead returns the latest coord.State.EndedAhead of the entries.
+func (s *Span) EndedAhead() (latest int64) {
+	for _, e := range s.Entries {
+		latest = max(latest, e.EndedAhead)
+	}
+	return latest
+}
+
 // ExpiredSince returns the latest expiry of the values that an earlier scan has found live, and that have expired,
 // or 0 if there are none. s must confirm that scan.
 func (s *Span) ExpiredSince(earlier *Span) (latest int64) {
@@ -375,6 +383,7 @@ func (s *scan) settle(
 		e.Key = k.Key
 		e.Change = k.Newest.Change()
 		e.Lock = k.Newest.Lock
+		e.EndedAhead = k.Newest.EndedAhead(s.At)
 		if k.Newest.Live(s.At) {
 			e.Exists = true
 			e.Type = k.Newest.Type

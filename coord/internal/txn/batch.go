@@ -350,7 +350,7 @@ func (b *batch) conclude() error {
 
 	// The time is taken before the keys are read again. With a later time, a value that is renewed just after that
 	// read would count as expired.
-	now := b.m.options.Wall()
+	now := b.present()
 	err := b.phase("check", func() (err error) {
 		now, err = b.checkAt(now)
 		return err

@@ -300,6 +300,25 @@ func tokenOf(lease *coord.State) int64 {
 	return held.Token
 }
 
+// present returns the time, which is no earlier than the expiry of any value that the batch has found expired.
+func (b *batch) present() time.Time {
+	ended := int64(0)
+	for _, k := range b.keys {
+		ended = max(ended, k.state.EndedAhead)
+	}
+	for _, s := range b.ranges {
+		if s.span != nil {
+			ended = max(ended, s.span.EndedAhead())
+		}
+	}
+
+	now := b.m.options.Wall()
+	if ended > now.UnixNano() {
+		return time.Unix(0, ended)
+	}
+	return now
+}
+
 // checkAt is the check of a transaction that judges expiry at now. It returns the time at which the result holds.
 //
 // A check that finds a value newly expired is repeated. Another transaction may have found that value live just before

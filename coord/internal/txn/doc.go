@@ -61,8 +61,8 @@
 // transaction takes locks if it finds a live value with an expiry, and has another key of the client.
 // The exception is a blind transaction, which does the same whatever it finds.
 //
-// Rounds of release 0.6.0 lack that rule. For their sake, a transaction relies on an expiry only if a read has reported
-// it before the transaction's last check began. That read has waited for any round that has found the value live.
+// Clocks differ, so a value has expired for good only once a read has reported that. A transaction therefore relies on
+// an expiry only if it was reported before the transaction's last check began.
 //
 // # Ranges and leases
 //

@@ -10,9 +10,9 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// expiryBetweenClocks returns two coordinators, of which only the first one's clock has passed the expiry of a key.
+// expiryBetweenClocks returns two coordinators, of which only the first one's clock has passed the expiry of some keys.
 // One of three nodes is down, and the other two disagree, so neither clock is corrected.
-func expiryBetweenClocks(c *cluster.Cluster, key string) (fast, slow *engine.Coordinator) {
+func expiryBetweenClocks(c *cluster.Cluster, keys ...string) (fast, slow *engine.Coordinator) {
 	c.Node("n3").Crash()
 	c.Node("n2").SetSkew(time.Second)
 	c.Coordinators[1].SetSkew(time.Second)
@@ -22,10 +22,15 @@ func expiryBetweenClocks(c *cluster.Cluster, key string) (fast, slow *engine.Coo
 	}
 	slow = c.Coordinators[0].Engine()
 	fast = c.Coordinators[1].Engine()
-	_, err := slow.KV.Write(c.Context(), coord.WriteRequest{
-		Tenant: cluster.Tenant, Key: key, Value: []byte(`{"user":"ada"}`), TTL: 10 * time.Second,
-	})
-	c.Must(err)
+	session := coord.Mutation{Kind: coord.MutationSet, Value: []byte(`{"user":"ada"}`)}
+	session.Expires = time.Now().Add(10 * time.Second).UnixNano()
+	for _, key := range keys {
+		_, err := slow.Transactions.Update(c.Context(), coord.UpdateRequest{
+			Tenant: cluster.Tenant, Key: key,
+			Update: func(coord.State, time.Time) (coord.Mutation, any) { return session, nil },
+		})
+		c.Must(err)
+	}
 	time.Sleep(9100 * time.Millisecond)
 	return fast, slow
 }
@@ -57,6 +62,25 @@ func TestKV_ExpiryThatWasReportedHoldsForEveryClock(t *testing.T) {
 			for later, look := range looks {
 				expect(c, "live for a later "+later+" by the slow clock", isLive(look, slow), false)
 			}
+		}}.run)
+	}
+}
+
+func TestTxn_OneExpiryOfSeveralKeysIsSeenWholeByASlowClock(t *testing.T) {
+	keys := []string{"session/1", "session/2"}
+	nothing := func(cluster.Values) cluster.Values { return nil }
+	for name, req := range map[string]coord.TransactionRequest{
+		"reads":  cluster.Transaction(keys, nil, nothing),
+		"writes": cluster.Transaction(nil, keys, nothing),
+		"range":  cluster.OnRanges(nil, nil, cluster.Folder("session/", 3)),
+	} {
+		t.Run(name, scenario{cluster.Config{}, func(c *cluster.Cluster) {
+			fast, slow := expiryBetweenClocks(c, keys...)
+			_, err := cluster.Looks()["get"](c.Context(), fast, keys[0])
+			c.Must(err)
+			result, err := slow.Transactions.Transact(c.Context(), req)
+			c.Must(err)
+			expect(c, "the key that the fast clock has not seen", result.Response.(cluster.Values)[keys[1]], "")
 		}}.run)
 	}
 }
