@@ -44,6 +44,18 @@ func putBehindGate(t *testing.T, o *Options, audit func(*entry.Admin) entry.Audi
 	o.Authorize = func(role string, next http.Handler) http.Handler { return web.Operators(gate, role, next) }
 }
 
+func TestNoKeyIsShownToATokenThatMayBeRevoked(t *testing.T) {
+	o := options()
+	auditing(t, &o)
+	o.ConfirmToken = func(context.Context, *entry.Caller) error { return errors.New("cut off") }
+	o.Requests.Add(Request{At: time.Now(), Operation: "read", Tenant: "shop", Key: "k", Code: "OK"})
+	base, _ := serve(t, o, threeNodes())
+
+	if got := follow(t, base, "")().Requests; len(got) != 1 || got[0].Key != "" {
+		t.Errorf("the page gets %+v, want one request without its key", got)
+	}
+}
+
 func TestNoKeyIsShownWithoutItsEntryInTheAuditLog(t *testing.T) {
 	o := options()
 	putBehindGate(t, &o, func(*entry.Admin) entry.AuditWait {
