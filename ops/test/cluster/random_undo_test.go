@@ -45,8 +45,9 @@ type undoWorkload struct {
 
 	// These fields belong to the operator.
 	pending *undo.Options // pending is the undo that may have left the tenant closed.
-	torn    bool          // torn is set once that undo has begun to write key by key.
 	large   bool          // large makes the undo seem too large for a transaction, which is cheaper than many keys.
+	// closedInDoubt is set once closing has failed. A node may have the record, and bring it back at any later time.
+	closedInDoubt bool
 }
 
 func undosBesideClients(c *cluster.Cluster) (check func()) {
@@ -73,8 +74,17 @@ func undosBesideClients(c *cluster.Cluster) (check func()) {
 		if w.pending != nil {
 			c.Eventually("the undo is finished", w.undo)
 		}
+		if w.closedInDoubt {
+			c.Eventually("the operator opens the tenant", w.open)
+		}
 		c.Eventually("the tenant is open", w.audit)
 	}
+}
+
+func (w *undoWorkload) open() error {
+	open := coord.SettingsChange{StateChange: coord.StateChange{Closed: new(false)}}
+	_, err := w.c.Engine().Tenants.SetTenant(w.c.Context(), undoTenant, open)
+	return err
 }
 
 func (w *undoWorkload) anyCoordinator() *cluster.Coordinator {
@@ -103,7 +113,8 @@ func (w *undoWorkload) send(req coord.TransactionRequest) error {
 func (w *undoWorkload) work() {
 	if !w.resting.Load() {
 		pair := w.c.Rand.Perm(undoAccounts)
-		_ = w.send(cluster.Transfer(w.accounts[pair[0]], w.accounts[pair[1]], 1+w.c.Rand.IntN(9)))
+		amount := 1 + w.c.Rand.IntN(1e9) // A balance that returned by chance would count as undone already.
+		_ = w.send(cluster.Transfer(w.accounts[pair[0]], w.accounts[pair[1]], amount))
 	}
 	_ = w.audit()
 }
@@ -138,7 +149,6 @@ func (w *undoWorkload) operate() {
 			return
 		}
 		w.pending = &opts
-		w.torn = false
 		w.large = w.c.Rand.IntN(3) == 0
 	}
 	w.c.Logf("undo, large %t: %v", w.large, w.undo())
@@ -160,12 +170,7 @@ func (w *undoWorkload) undo() error {
 		if w.large {
 			conn.CoordinatorServiceClient = keyByKey{conn.CoordinatorServiceClient, w}
 		}
-		report, err := undo.Run(ctx, conn, []string{w.store.Path("")}, *w.pending, w)
-		if err != nil || !w.large || w.torn || report.Tenants[0].Counts[undo.ActionNone] == 0 {
-			return err
-		}
-		// A client has returned a balance by chance, so a repeated undo cannot tell that it has written nothing yet.
-		_, err = conn.SetTenant(ctx, &pb.SetTenantRequest{TenantId: undoTenant, Closed: new(false)})
+		_, err := undo.Run(ctx, conn, []string{w.store.Path("")}, *w.pending, w)
 		return err
 	})
 	if err == nil || !w.large {
@@ -205,6 +210,16 @@ type keyByKey struct {
 	workload *undoWorkload
 }
 
+func (k keyByKey) SetTenant(
+	ctx context.Context, req *pb.SetTenantRequest, _ ...grpc.CallOption,
+) (*pb.SetTenantResponse, error) {
+	response, err := k.CoordinatorServiceClient.SetTenant(ctx, req)
+	if err != nil && req.GetClosed() {
+		k.workload.closedInDoubt = true
+	}
+	return response, err
+}
+
 func (k keyByKey) UndoChanges(
 	ctx context.Context, req *pb.UndoChangesRequest, _ ...grpc.CallOption,
 ) (*pb.UndoChangesResponse, error) {
@@ -212,7 +227,6 @@ func (k keyByKey) UndoChanges(
 		return &pb.UndoChangesResponse{TooLarge: true}, nil
 	}
 	if !req.Plan {
-		k.workload.torn = true
 		first := &pb.UndoChangesRequest{TenantId: req.TenantId, Keyspace: req.Keyspace, Changes: req.Changes[:1]}
 		if _, err := k.CoordinatorServiceClient.UndoChanges(ctx, first); err != nil {
 			return nil, err
