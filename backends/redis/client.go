@@ -51,7 +51,7 @@ func settingsOf(ctx context.Context, server driver.Cmdable) (settings, error) {
 
 // isWithheld reports whether a server has refused a command for good, and not because of its state or a login.
 func isWithheld(err error) bool {
-	return errors.As(err, new(driver.Error)) && !retryable(err) && !driver.HasErrorPrefix(err, "NOAUTH")
+	return errors.As(err, new(driver.Error)) && !retryable(err) && !driver.IsAuthError(err)
 }
 
 // driverClient implements client.
