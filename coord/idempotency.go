@@ -14,7 +14,8 @@ var ErrOtherGrant error = refusedRetry("a transaction with this idempotency key 
 
 // ErrUndone refuses a retry whose first attempt lies in one of the tenant's UndonePeriods.
 var ErrUndone error = refusedRetry("the request with this idempotency key ran in a period that an undo has taken " +
-	"back; read its keys, and if it is still needed, send it with a new idempotency key")
+	"back, or of which only some keys were restored; read its keys, and if it is still needed, send it with a new " +
+	"idempotency key")
 
 // refusedRetry is an ErrIdempotencyConflict for a request that may well be the same as the earlier one.
 type refusedRetry string

@@ -31,6 +31,15 @@ type RestoreState struct {
 	Restoring string `json:"restoring,omitempty"`
 	// Reopens is set if the tenant is closed only for a restore, and not by an operator or for a move.
 	Reopens bool `json:"reopens,omitempty"`
+	// Moment is that of the origin's latest backup that was restored without prefixes, in Unix milliseconds.
+	Moment int64 `json:"moment,omitempty"`
+	// Newest is when the last version from the origin's backups took effect, in Unix nanoseconds.
+	Newest int64 `json:"newest,omitempty"`
+}
+
+// MayHaveRestoredRecords reports whether idempotency records from a backup may still count, given their lifetime.
+func (t *Tenant) MayHaveRestoredRecords(now time.Time, ttl time.Duration) bool {
+	return t.Restore != (RestoreState{}) && (t.Restore.Restoring != "" || now.Sub(t.UpdatedAt) <= ttl)
 }
 
 // UndonePeriod is a period whose writes an undo may have taken back. All times are Unix nanoseconds.

@@ -123,7 +123,7 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 		ID: "a", ReplicationFactor: 3, Since: 1, CreatedAt: 5, UpdatedAt: 6, Limits: coord.TenantLimits{Concurrency: 7},
 		PartitionBy: ring.ByTag, Frozen: true, Audit: true,
 		State: coord.TenantState{
-			Closed: true, Restore: coord.RestoreState{Origin: "o", Restored: "b1", Reopens: true},
+			Closed: true, Restore: coord.RestoreState{Origin: "o", Restored: "b1", Reopens: true, Moment: 1, Newest: 2},
 			Undone: coord.UndonePeriods{1: {From: 1, To: 2, Until: 3}}, ClosedForUndo: "u1",
 		},
 	}

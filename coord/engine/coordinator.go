@@ -132,7 +132,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Transactions = &unique.Enforcer{
 		Manager: transactions, Cluster: state, Queries: c.Queries, StartPlainWrite: c.KV.StartWrite,
 		WriteTimeout: o.WriteTimeout, ReserveRecord: c.Idempotency.Reserve, PeekRecord: records.Peek,
-		DefaultLevel: o.DefaultLevel,
+		DefaultLevel: o.DefaultLevel, IdempotencyTTL: o.IdempotencyTTL,
 	}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,

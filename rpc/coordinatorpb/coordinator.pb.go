@@ -7540,6 +7540,8 @@ type RestoreState struct {
 	Restored        string                 `protobuf:"bytes,3,opt,name=restored,proto3" json:"restored,omitempty"`                                      // the id of the last backup of which the tenant has got all keys
 	Restoring       string                 `protobuf:"bytes,4,opt,name=restoring,proto3" json:"restoring,omitempty"`                                    // the id of a backup of which it may have only some; opening the tenant clears this field
 	Reopens         bool                   `protobuf:"varint,5,opt,name=reopens,proto3" json:"reopens,omitempty"`                                       // the tenant is closed only for a restore; closing or opening it clears this field
+	Moment          int64                  `protobuf:"varint,6,opt,name=moment,proto3" json:"moment,omitempty"`                                         // of the origin's latest backup that was restored without prefixes, in Unix milliseconds
+	Newest          int64                  `protobuf:"varint,7,opt,name=newest,proto3" json:"newest,omitempty"`                                         // no version from the origin's backups took effect later, in Unix nanoseconds
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -7607,6 +7609,20 @@ func (x *RestoreState) GetReopens() bool {
 		return x.Reopens
 	}
 	return false
+}
+
+func (x *RestoreState) GetMoment() int64 {
+	if x != nil {
+		return x.Moment
+	}
+	return 0
+}
+
+func (x *RestoreState) GetNewest() int64 {
+	if x != nil {
+		return x.Newest
+	}
+	return 0
 }
 
 // A period whose writes an undo takes back, in Unix nanoseconds.
@@ -12265,13 +12281,16 @@ func (x *ExportVersionsResponse) GetVerdicts() []*TransactionVerdict {
 }
 
 type ImportVersionsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
-	Versions      []*StoredVersion       `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`                        // at most 1000, of different keys
-	AsNew         bool                   `protobuf:"varint,3,opt,name=as_new,json=asNew,proto3" json:"as_new,omitempty"`                // refused: use UndoChanges
-	Plan          bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                               // refused: use UndoChanges
-	OnlyAbsent    bool                   `protobuf:"varint,5,opt,name=only_absent,json=onlyAbsent,proto3" json:"only_absent,omitempty"` // refused: use UndoChanges
-	Keyspace      string                 `protobuf:"bytes,6,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                        // of GetTenant; with another one the tenant counts as not found. Empty: any
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	TenantId   string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
+	Versions   []*StoredVersion       `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`                        // at most 1000, of different keys
+	AsNew      bool                   `protobuf:"varint,3,opt,name=as_new,json=asNew,proto3" json:"as_new,omitempty"`                // refused: use UndoChanges
+	Plan       bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                               // refused: use UndoChanges
+	OnlyAbsent bool                   `protobuf:"varint,5,opt,name=only_absent,json=onlyAbsent,proto3" json:"only_absent,omitempty"` // refused: use UndoChanges
+	Keyspace   string                 `protobuf:"bytes,6,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                        // of GetTenant; with another one the tenant counts as not found. Empty: any
+	// Unless 0, a key is left alone if it holds another change, from after this time (Unix nanoseconds) or after that of
+	// the version. The check is not atomic, so the tenant must be closed.
+	KeepAfter     int64 `protobuf:"varint,7,opt,name=keep_after,json=keepAfter,proto3" json:"keep_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12348,6 +12367,13 @@ func (x *ImportVersionsRequest) GetKeyspace() string {
 	return ""
 }
 
+func (x *ImportVersionsRequest) GetKeepAfter() int64 {
+	if x != nil {
+		return x.KeepAfter
+	}
+	return 0
+}
+
 type ImportVersionsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Success       bool                   `protobuf:"varint,1,opt,name=success,proto3" json:"success,omitempty"`
@@ -12355,7 +12381,7 @@ type ImportVersionsResponse struct {
 	Kept          int64                  `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`                                 // versions that all replicas had already, or newer ones
 	Newer         int64                  `protobuf:"varint,4,opt,name=newer,proto3" json:"newer,omitempty"`                               // of those that were kept: keys with a newer version
 	Skipped       int64                  `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`                           // always 0
-	ChangedKeys   []string               `protobuf:"bytes,6,rep,name=changed_keys,json=changedKeys,proto3" json:"changed_keys,omitempty"` // always empty
+	ChangedKeys   []string               `protobuf:"bytes,6,rep,name=changed_keys,json=changedKeys,proto3" json:"changed_keys,omitempty"` // those that keep_after has left alone; they count as kept and newer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13472,13 +13498,15 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\bfor_undo\x18\b \x01(\tR\aforUndoB\t\n" +
 	"\a_frozenB\b\n" +
 	"\x06_auditB\t\n" +
-	"\a_closed\"\xa5\x01\n" +
+	"\a_closed\"\xd5\x01\n" +
 	"\fRestoreState\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\tR\x06origin\x12)\n" +
 	"\x10records_keyspace\x18\x02 \x01(\tR\x0frecordsKeyspace\x12\x1a\n" +
 	"\brestored\x18\x03 \x01(\tR\brestored\x12\x1c\n" +
 	"\trestoring\x18\x04 \x01(\tR\trestoring\x12\x18\n" +
-	"\areopens\x18\x05 \x01(\bR\areopens\"2\n" +
+	"\areopens\x18\x05 \x01(\bR\areopens\x12\x16\n" +
+	"\x06moment\x18\x06 \x01(\x03R\x06moment\x12\x16\n" +
+	"\x06newest\x18\a \x01(\x03R\x06newest\"2\n" +
 	"\fUndonePeriod\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\"v\n" +
@@ -13865,7 +13893,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\bversions\x18\x01 \x03(\v2$.pairdb.coordinator.v1.StoredVersionR\bversions\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12#\n" +
 	"\rmissing_nodes\x18\x03 \x03(\tR\fmissingNodes\x12E\n" +
-	"\bverdicts\x18\x04 \x03(\v2).pairdb.coordinator.v1.TransactionVerdictR\bverdicts\"\xde\x01\n" +
+	"\bverdicts\x18\x04 \x03(\v2).pairdb.coordinator.v1.TransactionVerdictR\bverdicts\"\xfd\x01\n" +
 	"\x15ImportVersionsRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12@\n" +
 	"\bversions\x18\x02 \x03(\v2$.pairdb.coordinator.v1.StoredVersionR\bversions\x12\x15\n" +
@@ -13873,7 +13901,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04plan\x18\x04 \x01(\bR\x04plan\x12\x1f\n" +
 	"\vonly_absent\x18\x05 \x01(\bR\n" +
 	"onlyAbsent\x12\x1a\n" +
-	"\bkeyspace\x18\x06 \x01(\tR\bkeyspace\"\xb3\x01\n" +
+	"\bkeyspace\x18\x06 \x01(\tR\bkeyspace\x12\x1d\n" +
+	"\n" +
+	"keep_after\x18\a \x01(\x03R\tkeepAfter\"\xb3\x01\n" +
 	"\x16ImportVersionsResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x18\n" +
 	"\awritten\x18\x02 \x01(\x03R\awritten\x12\x12\n" +

@@ -191,6 +191,10 @@ func (s *script) Watch(ctx context.Context, r coord.WatchRequest, send func(coor
 func (s *script) Import(_ context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error) {
 	return s.imports(tenant, versions)
 }
+
+func (*script) Diverged(context.Context, string, []coord.KeyVersion, int64) ([]string, error) {
+	return nil, nil
+}
 func (s *script) Repair(ctx context.Context, r coord.RepairRequest, callback func(coord.RepairProgress)) error {
 	return s.repair(ctx, r, callback)
 }

@@ -54,7 +54,7 @@ func restoreMessage(s coord.RestoreState) *storagepb.RestoreState {
 	}
 	return &storagepb.RestoreState{
 		Origin: s.Origin, RecordsKeyspace: s.RecordsKeyspace, Restored: s.Restored, Restoring: s.Restoring,
-		Reopens: s.Reopens,
+		Reopens: s.Reopens, Moment: s.Moment, Newest: s.Newest,
 	}
 }
 
@@ -62,6 +62,7 @@ func readRestore(m *storagepb.RestoreState) coord.RestoreState {
 	return coord.RestoreState{
 		Origin: strings.Clone(m.GetOrigin()), RecordsKeyspace: strings.Clone(m.GetRecordsKeyspace()),
 		Restored: strings.Clone(m.GetRestored()), Restoring: strings.Clone(m.GetRestoring()), Reopens: m.GetReopens(),
+		Moment: m.GetMoment(), Newest: m.GetNewest(),
 	}
 }
 

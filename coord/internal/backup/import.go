@@ -145,20 +145,68 @@ func (s *Service) restore(
 // awaitUnlocked waits for the end of the locks on the keys of undecided versions. Such a version may have the ballot of
 // a lock that its key still has. A replica that lacks the lock would accept the version, and could outlast an abort.
 func (s *Service) awaitUnlocked(ctx context.Context, v *cluster.View, tenant *coord.Tenant, offers []remaining) error {
-	var keys []kv.Key
+	var names []string
 	for _, o := range offers {
 		if o.undecided {
-			keys = append(keys, kv.Key{Tenant: tenant, Name: o.Key, Transfer: new(protocol.Transfer)})
+			names = append(names, o.Key)
 		}
 	}
+	_, err := s.readSettled(ctx, v, tenant, names)
+	return err
+}
+
+// readSettled returns the versions of some keys after the end of their locks. Only the heads are reliable.
+func (s *Service) readSettled(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, names []string,
+) ([]coord.KeyVersion, error) {
+	keys := make([]kv.Key, len(names))
+	for i, name := range names {
+		keys[i] = kv.Key{Tenant: tenant, Name: name, Transfer: new(protocol.Transfer)}
+	}
 	if _, err := s.kv.ReadKeys(protocol.ModeRead, v, keys); err != nil {
-		return err
+		return nil, err
 	}
 	held := make([]coord.KeyVersion, len(keys))
 	for i, key := range keys {
 		held[i] = coord.KeyVersion{Key: key.Name, Version: key.Transfer.Version}
 	}
-	return s.locks.Settle(ctx, tenant.ID, held, true)
+	return held, s.locks.Settle(ctx, tenant.ID, held, true)
+}
+
+// Diverged returns the keys that hold another change than their version from a backup, which took effect later than
+// that version, or later than a time in Unix nanoseconds.
+func (s *Service) Diverged(
+	ctx context.Context, tenantID string, versions []coord.KeyVersion, after int64,
+) (keys []string, _ error) {
+	if err := s.cluster.InFlight.Begin(); err != nil {
+		return nil, err
+	}
+	defer s.cluster.InFlight.End()
+	for window := range slices.Chunk(versions, importWindow) {
+		v, tenant, err := s.cluster.Tenants.Await(ctx, tenantID, time.Time{})
+		if err != nil {
+			return nil, err
+		}
+		names := make([]string, len(window))
+		for i := range window {
+			names[i] = window[i].Key
+		}
+		held, err := s.readSettled(ctx, v, tenant, names)
+		if err != nil {
+			return nil, err
+		}
+		for i := range window {
+			saved, found := &window[i].Version, &held[i].Version
+			differs := !unwritten(window[i]) && !unwritten(held[i]) && found.Change() != saved.Change()
+			if differs && found.Origin() > min(after, saved.Origin()) {
+				keys = append(keys, names[i])
+			}
+		}
+		if ctx.Err() != nil {
+			return nil, cluster.AbandonError(ctx)
+		}
+	}
+	return keys, nil
 }
 
 // backdated returns v with the timestamp at which v's change took effect. A later Paxos ballot means nothing in

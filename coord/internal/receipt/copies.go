@@ -45,7 +45,7 @@ func (s *Store) Restored(ctx context.Context, request coord.IdempotentRequest) (
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	if tenant.Restore == (coord.RestoreState{}) || time.Since(tenant.UpdatedAt) > s.lifetime.TTL {
+	if !tenant.MayHaveRestoredRecords(time.Now(), s.lifetime.TTL) {
 		return coord.IdempotencyRecord{}, nil
 	}
 	return s.find(ctx, &request)

@@ -21,6 +21,7 @@ type Enforcer struct {
 	// StartPlainWrite is kv.Executor.StartWrite.
 	StartPlainWrite func(context.Context, coord.WriteRequest, coord.Waiter)
 	WriteTimeout    time.Duration
+	IdempotencyTTL  time.Duration
 	DefaultLevel    coord.Level
 	// ReserveRecord is storename.Selector.Reserve.
 	ReserveRecord func(

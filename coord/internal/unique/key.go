@@ -131,6 +131,11 @@ func (e *Enforcer) change(ctx context.Context, w *keyWrite) (result coord.Update
 		return result, coord.Failed(coord.NotApplied, err)
 	}
 
+	// The write may be here only because its tenant was not cached, and then needs no lease.
+	if w.IdempotencyKey != "" && w.Stamp == 0 && !tenant.MayHaveRestoredRecords(time.Now(), e.IdempotencyTTL) &&
+		!e.covers(w.Tenant, w.Key) && !e.hasChanged(w.Tenant, w.Key, w.Stamp) {
+		return w.runPlain()
+	}
 	if w.IdempotencyKey != "" {
 		usesReceipt, err := e.usesReceipt(ctx, w, deadline)
 		if err != nil {
@@ -182,17 +187,21 @@ func (w *keyWrite) transaction(tenant string) coord.TransactionRequest {
 		Stamp: w.Stamp, Fingerprint: w.Fingerprint, Recognizes: w.Recognizes, Encode: w.Encode, Decode: w.Decode,
 		Prepaid: w.Prepaid, Deadline: w.Deadline, Trace: w.Trace,
 	}
-	if w.IdempotencyKey == "" {
-		return req
-	}
-
-	// The idempotency key of a write belongs to its key, and that of a transaction to the whole tenant.
-	hash := sha256.Sum256([]byte(w.Key + "\x00" + w.IdempotencyKey))
-	req.IdempotencyKey = fmt.Sprintf("\x01write\x02%x", hash[:16])
-	if tag, ok := ring.HashTag(w.Key); ok && len(tag) <= maxTagBytes {
-		req.IdempotencyKey += "{" + tag + "}" // The receipt then needs no further nodes.
+	if w.IdempotencyKey != "" {
+		req.IdempotencyKey = w.receiptName()
 	}
 	return req
+}
+
+// receiptName returns the idempotency key of the write's transaction.
+func (w *keyWrite) receiptName() string {
+	// The idempotency key of a write belongs to its key, and that of a transaction to the whole tenant.
+	hash := sha256.Sum256([]byte(w.Key + "\x00" + w.IdempotencyKey))
+	name := fmt.Sprintf("\x01write\x02%x", hash[:16])
+	if tag, ok := ring.HashTag(w.Key); ok && len(tag) <= maxTagBytes {
+		name += "{" + tag + "}" // The receipt then needs no further nodes.
+	}
+	return name
 }
 
 // run is the coord.TransactionFunc of the write.

@@ -38,17 +38,19 @@ var errLevelAll = fmt.Errorf("%w: consistency is all, want quorum for a write wi
 
 // mayHaveReceipt reports whether a write of a key that is not covered may have run as a transaction before.
 func (e *Enforcer) mayHaveReceipt(tenant, key, idempotencyKey string, stamp coord.Stamp) bool {
-	changes := e.Cluster.View().Topology.UniqueChanges
-	return idempotencyKey != "" && changes.Age(tenant, key, stamp, e.Cluster.Clock.Wall) != coord.ChangeLongAgo
+	return idempotencyKey != "" && (e.hasChanged(tenant, key, stamp) || e.mayBeRestored(tenant, stamp))
 }
 
-// usesReceipt reports whether a write with an idempotency key must run as a transaction. It may set w.rejection.
-func (e *Enforcer) usesReceipt(ctx context.Context, w *keyWrite, deadline time.Time) (bool, error) {
-	// Without a lease, the definitions could be of any age.
-	permit, err := e.Cluster.Tenants.AwaitPermit(ctx, w.Tenant, coord.Quorum, deadline)
-	if err != nil {
-		return false, err
-	}
+// hasChanged reports whether a key has gained or lost a unique index so recently that it concerns a retry.
+func (e *Enforcer) hasChanged(tenant, key string, stamp coord.Stamp) bool {
+	changes := e.Cluster.View().Topology.UniqueChanges
+	return changes.Age(tenant, key, stamp, e.Cluster.Clock.Wall) != coord.ChangeLongAgo
+}
+
+// choosesReceipt is usesReceipt for a tenant that no restore has filled.
+func (e *Enforcer) choosesReceipt(
+	ctx context.Context, w *keyWrite, permit *cluster.Permit, deadline time.Time,
+) (bool, error) {
 	t := &e.Cluster.View().Topology
 	covered := term.HasUniqueIndex(t.Indexes, w.Tenant, w.Key)
 	age := t.UniqueChanges.Age(w.Tenant, w.Key, w.Stamp, e.Cluster.Clock.Wall)

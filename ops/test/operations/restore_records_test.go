@@ -3,8 +3,11 @@ package operations_test
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
+	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/restore"
 	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/progress"
@@ -14,7 +17,8 @@ import (
 )
 
 // sendEvent sends one request of each kind with an idempotency key.
-func (s *chainSite) sendEvent(tenant, event string) {
+// The increment may fail for one of the given reasons.
+func (s *chainSite) sendEvent(tenant, event string, refusals ...string) {
 	_, err := s.conn.WriteKeyValue(s.Context(), &pb.WriteKeyValueRequest{
 		TenantId: tenant, Key: "last", Value: []byte(event), IdempotencyKey: event,
 	})
@@ -22,7 +26,9 @@ func (s *chainSite) sendEvent(tenant, event string) {
 	_, err = s.conn.IncrementKeyValue(s.Context(), &pb.IncrementKeyValueRequest{
 		TenantId: tenant, Key: "single", Delta: 1, IdempotencyKey: event,
 	})
-	s.Must(err)
+	if !slices.Contains(refusals, remote.Reason(err)) {
+		s.Must(err)
+	}
 	_, err = s.conn.Transact(s.Context(), &pb.TransactRequest{
 		TenantId: tenant, IdempotencyKey: event, Then: []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: "sum", Delta: 1}},
 	})
@@ -30,9 +36,9 @@ func (s *chainSite) sendEvent(tenant, event string) {
 }
 
 // expectEvents repeats the events up to a number, newest first. They must all have taken effect once.
-func (s *chainSite) expectEvents(tenant string, count int) {
+func (s *chainSite) expectEvents(tenant string, count int, refusals ...string) {
 	for n := count; n > 0; n-- {
-		s.sendEvent(tenant, fmt.Sprint(n))
+		s.sendEvent(tenant, fmt.Sprint(n), refusals...)
 	}
 	got := []string{s.read(tenant, "last"), s.read(tenant, "single"), s.read(tenant, "sum")}
 	s.expect("the keys of "+tenant, got, fmt.Sprint([]int{count, count, count}))
@@ -65,6 +71,68 @@ func TestBackup_RetryAfterARestoreIsRecognized(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestBackup_RetryIsRecognizedIfOnlyOneClusterHasAUniqueIndex(t *testing.T) {
+	const longAgo = 2*cluster.IdempotencyTTL + 4*coord.StampLife // An index is no recent change after that.
+	declare := func(s *chainSite) {
+		_, err := s.conn.MakeUnique(s.Context(), coord.Index{Tenants: "*", Fields: []string{"id"}}, progress.Silent{})
+		s.Must(err)
+	}
+	for _, onNodes := range []bool{false, true} {
+		for _, inFormer := range []bool{false, true} {
+			t.Run(fmt.Sprintf("on the nodes: %t, former has it: %t", onNodes, inFormer), func(t *testing.T) {
+				file := filepath.Join(t.TempDir(), "backup")
+				config := cluster.Config{ClusterStore: onNodes}
+				runChainSite(t, config, func(s *chainSite) {
+					s.signUp("shop")
+					if inFormer {
+						declare(s)
+					}
+					time.Sleep(longAgo)
+					s.sendEvent("shop", "1")
+					s.sendEvent("shop", "2")
+					s.saveShop(file, "")
+				})
+				inLaterCluster(t, config, func(s *chainSite) {
+					if !inFormer {
+						declare(s)
+					}
+					time.Sleep(longAgo)
+					s.mustRestore(restore.Options{Create: true, Tenant: "shop", Into: "copy"}, file)
+					var refusals []string
+					if !onNodes && !inFormer { // The copy of a record does not say that its increment has finished.
+						refusals = []string{"OUTCOME_UNKNOWN"}
+					}
+					s.expectEvents("copy", 2, refusals...)
+					s.sendEvent("copy", "3")
+					s.expectEvents("copy", 3, refusals...)
+				})
+			})
+		}
+	}
+}
+
+func TestBackup_PartOfABackupAcknowledgesNoRetry(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "backup")
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		s.write("shop", "cfg/x", "1")
+		s.sendEvent("shop", "1")
+		s.save(file, "")
+	})
+	inLaterCluster(t, cluster.Config{}, func(s *chainSite) {
+		s.mustRestore(onlySettings, file)
+		_, err := s.conn.Transact(s.Context(), &pb.TransactRequest{
+			TenantId: "shop", IdempotencyKey: "1",
+			Then: []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: "sum", Delta: 1}},
+		})
+		s.expect("the retry", remote.Reason(err), "IDEMPOTENCY_KEY_CONFLICT")
+		for range 2 {
+			s.sendEvent("shop", "2")
+		}
+		s.expect("after a later request and its retry", s.read("shop", "sum"), "1")
+	})
 }
 
 func TestBackup_RetryOfAnUndoneWriteIsRefusedAfterARestore(t *testing.T) {

@@ -121,6 +121,7 @@ type Backups interface {
 	Export(ctx context.Context, req coord.ExportRequest, send func(coord.ExportPage) error) error
 	// Import writes each version to a quorum. A replica that holds a higher version keeps the higher version.
 	Import(ctx context.Context, tenant string, versions []coord.KeyVersion) (coord.ImportResult, error)
+	Diverged(ctx context.Context, tenant string, versions []coord.KeyVersion, after int64) ([]string, error)
 }
 
 // Reads reads single keys for administrators, without counting against the tenant's limits.

@@ -3,6 +3,8 @@ package admin
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/guard"
@@ -51,12 +53,25 @@ func (s *Service) ImportVersions(
 	if err := s.Engine().Indexes.ForgetChecks(ctx, req.TenantId); err != nil {
 		return nil, err
 	}
+	var changed []string
+	if req.KeepAfter != 0 {
+		var err error
+		if changed, err = s.Engine().Backups.Diverged(ctx, req.TenantId, versions, req.KeepAfter); err != nil {
+			return nil, err
+		}
+		versions = slices.DeleteFunc(versions, func(v coord.KeyVersion) bool { return slices.Contains(changed, v.Key) })
+	}
 	result, err := s.Engine().Backups.Import(ctx, req.TenantId, versions)
 	if err != nil {
 		return nil, err
 	}
+	left := int64(len(changed))
+	for i := range changed {
+		changed[i] = strings.Clone(changed[i]) // The response outlives the request's buffer.
+	}
 	return &pb.ImportVersionsResponse{
-		Success: true, Written: result.Written, Kept: result.Kept, Newer: result.Newer,
+		Success: true, Written: result.Written, Kept: result.Kept + left, Newer: result.Newer + left,
+		ChangedKeys: changed,
 	}, nil
 }
 

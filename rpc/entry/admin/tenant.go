@@ -257,6 +257,7 @@ func readRestore(m *pb.RestoreState) (coord.RestoreState, error) {
 	s := coord.RestoreState{
 		Origin: strings.Clone(m.GetOrigin()), RecordsKeyspace: strings.Clone(m.GetRecordsKeyspace()),
 		Restored: strings.Clone(m.GetRestored()), Restoring: strings.Clone(m.GetRestoring()), Reopens: m.GetReopens(),
+		Moment: m.GetMoment(), Newest: m.GetNewest(),
 	}
 	return s, cmp.Or(
 		check.Text("restore.origin", s.Origin, 0, coord.MaxIDBytes),
@@ -272,7 +273,7 @@ func restoreMessage(s coord.RestoreState) *pb.RestoreState {
 	}
 	return &pb.RestoreState{
 		Origin: s.Origin, RecordsKeyspace: s.RecordsKeyspace, Restored: s.Restored, Restoring: s.Restoring,
-		Reopens: s.Reopens,
+		Reopens: s.Reopens, Moment: s.Moment, Newest: s.Newest,
 	}
 }
 

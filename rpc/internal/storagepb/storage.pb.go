@@ -4143,6 +4143,8 @@ type RestoreState struct {
 	Restored        string                 `protobuf:"bytes,3,opt,name=restored,proto3" json:"restored,omitempty"`
 	Restoring       string                 `protobuf:"bytes,4,opt,name=restoring,proto3" json:"restoring,omitempty"`
 	Reopens         bool                   `protobuf:"varint,5,opt,name=reopens,proto3" json:"reopens,omitempty"`
+	Moment          int64                  `protobuf:"varint,6,opt,name=moment,proto3" json:"moment,omitempty"`
+	Newest          int64                  `protobuf:"varint,7,opt,name=newest,proto3" json:"newest,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -4210,6 +4212,20 @@ func (x *RestoreState) GetReopens() bool {
 		return x.Reopens
 	}
 	return false
+}
+
+func (x *RestoreState) GetMoment() int64 {
+	if x != nil {
+		return x.Moment
+	}
+	return 0
+}
+
+func (x *RestoreState) GetNewest() int64 {
+	if x != nil {
+		return x.Newest
+	}
+	return 0
 }
 
 // All times are Unix nanoseconds.
@@ -6671,13 +6687,15 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06closed\x18\x0f \x01(\bR\x06closed\x129\n" +
 	"\arestore\x18\x10 \x01(\v2\x1f.pairdb.storage.v1.RestoreStateR\arestore\x127\n" +
 	"\x06undone\x18\x11 \x03(\v2\x1f.pairdb.storage.v1.UndonePeriodR\x06undone\x12&\n" +
-	"\x0fclosed_for_undo\x18\x12 \x01(\tR\rclosedForUndo\"\xa5\x01\n" +
+	"\x0fclosed_for_undo\x18\x12 \x01(\tR\rclosedForUndo\"\xd5\x01\n" +
 	"\fRestoreState\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\tR\x06origin\x12)\n" +
 	"\x10records_keyspace\x18\x02 \x01(\tR\x0frecordsKeyspace\x12\x1a\n" +
 	"\brestored\x18\x03 \x01(\tR\brestored\x12\x1c\n" +
 	"\trestoring\x18\x04 \x01(\tR\trestoring\x12\x18\n" +
-	"\areopens\x18\x05 \x01(\bR\areopens\"H\n" +
+	"\areopens\x18\x05 \x01(\bR\areopens\x12\x16\n" +
+	"\x06moment\x18\x06 \x01(\x03R\x06moment\x12\x16\n" +
+	"\x06newest\x18\a \x01(\x03R\x06newest\"H\n" +
 	"\fUndonePeriod\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x03R\x02to\x12\x14\n" +

@@ -20,6 +20,7 @@ import (
 //
 //	                      closed   restored   restoring
 //	while keys are sent   yes      as before  this backup
+//	with conflicts        yes      as before  this backup
 //	with duplicates       yes      this       none
 //	within a move         yes      this       none
 //	at the end            no       this       none
@@ -37,7 +38,7 @@ func (r *job) markOf(backup string) string {
 	if len(r.opts.Prefixes) == 0 {
 		return backup
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q", slices.Sorted(slices.Values(r.opts.Prefixes))))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q", slices.Compact(slices.Sorted(slices.Values(r.opts.Prefixes)))))
 	return fmt.Sprintf("%s/%x", backup, sum[:8])
 }
 
@@ -83,6 +84,7 @@ func (r *job) close(ctx context.Context, t *target) (err error) {
 	t.state = &pb.RestoreState{
 		Origin: before.GetOrigin(), RecordsKeyspace: before.GetRecordsKeyspace(), Restored: before.GetRestored(),
 		Restoring: r.mark(), Reopens: !t.live.GetClosed() || before.GetReopens(),
+		Moment: before.GetMoment(), Newest: before.GetNewest(),
 	}
 	if t.standing == empty && t.saved != nil {
 		r.adopt(t)
@@ -106,6 +108,8 @@ func (r *job) close(ctx context.Context, t *target) (err error) {
 // adopt makes a tenant without keys the successor of the backup's tenant.
 func (r *job) adopt(t *target) {
 	t.state.Origin = r.originOf(t)
+	t.state.Moment = 0
+	t.state.Newest = 0
 	t.state.RecordsKeyspace = cmp.Or(t.saved.RecordsKeyspace, t.saved.Keyspace)
 }
 
@@ -130,19 +134,27 @@ func (r *job) finish(ctx context.Context, t *target) error {
 		return err
 	}
 	// Another run of the same command may have finished first.
-	if s := now.GetRestore(); t.closed && cmp.Or(s.GetRestoring(), s.GetRestored()) != r.mark() {
+	s := now.GetRestore()
+	finished := s.GetRestoring() == "" && s.GetRestored() == r.mark()
+	if t.closed && !finished && s.GetRestoring() != r.mark() {
 		t.closed = false
 		return fmt.Errorf("somebody else has opened or restored tenant %q during the restore, so keys may be wrong",
 			t.id)
 	}
+	if t.conflicts > 0 && !finished {
+		return errConflicts(t) // The record stays as it is, so a repetition finds the same keys.
+	}
 
 	t.state.Reopens = !now.GetClosed() || now.GetRestore().GetReopens() // An operator may have closed it meanwhile.
-	flaw := r.flawOf(t, duplicates)
+	flaw := errDuplicates(t, duplicates)
 	reason := r.reasonToStayClosed(t)
-	req := &pb.SetTenantRequest{Restore: &pb.RestoreState{
-		Origin: t.state.Origin, RecordsKeyspace: t.state.RecordsKeyspace, Restored: r.mark(),
-		Reopens: flaw != nil && t.state.Reopens,
-	}}
+	if reason == "" {
+		if reason, err = r.lacksUnique(ctx, t); err != nil {
+			return err
+		}
+	}
+	req := &pb.SetTenantRequest{Restore: r.finalState(t)}
+	req.Restore.Reopens = flaw != nil && reason == "" && t.state.Reopens
 	if closed := flaw != nil || reason != ""; closed != now.GetClosed() {
 		req.Closed = &closed
 	}
@@ -159,29 +171,26 @@ func (r *job) finish(ctx context.Context, t *target) error {
 	r.result.Tenants++
 	if reason != "" {
 		r.result.Closed = append(r.result.Closed, t.id)
-		r.reporter.Printf("tenant %q stays closed, because %s; to open it now, use: %s", t.id, reason, opening(t))
+		r.reporter.Printf("tenant %q stays closed, because %s; to open it, use: %s", t.id, reason, opening(t))
 	}
 	return nil
 }
 
-// flawOf returns what an operator must look at before clients use a target that has all keys, or nil.
-func (r *job) flawOf(t *target, duplicates int64) error {
-	isRepeat := t.live.GetRestore().GetRestored() == r.mark()
-	switch {
-	case duplicates > 0:
-		return fmt.Errorf("tenant %q has %s in its unique indexes; change or delete one key of each pair, with a "+
-			"token that has the role admin, or after opening the tenant", t.id, human.Count(duplicates, "duplicate"))
-	case r.catchUp != nil && t.newer > 0 && !isRepeat:
-		return fmt.Errorf("tenant %q was open since %s, and %s changed on both sides; the writes here have won",
-			t.id, r.opts.Since, human.Count(t.newer, "key"))
+// errDuplicates returns the error for a target's duplicates, or nil if it has none.
+func errDuplicates(t *target, duplicates int64) error {
+	if duplicates == 0 {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("tenant %q has %s in its unique indexes; change or delete one key of each pair, with a "+
+		"token that has the role admin, or after opening the tenant", t.id, human.Count(duplicates, "duplicate"))
 }
 
 // reasonToStayClosed says why clients must not reach a target that has all keys of the backup, or returns "".
 func (r *job) reasonToStayClosed(t *target) string {
 	moves := !r.sameCluster
 	switch {
+	case r.isBackInService(t):
+		return ""
 	case t.saved != nil && t.saved.Closed && t.standing != own:
 		return "it was closed when it was backed up"
 	case moves && t.saved != nil && t.saved.Frozen:
@@ -193,6 +202,9 @@ func (r *job) reasonToStayClosed(t *target) string {
 	}
 	return ""
 }
+
+// isBackInService reports whether a target was open, and the backup is nothing new to it.
+func (r *job) isBackInService(t *target) bool { return t.state.Reopens && r.isKnownTo(t) }
 
 // release gives a target back to its clients, which was closed, but has got no key.
 func (r *job) release(ctx context.Context, t *target) error {
@@ -220,6 +232,9 @@ func (r *job) leave(ctx context.Context, targets []*target) {
 	for _, t := range targets {
 		if t.closed && !errors.Is(t.err, errDeleted) {
 			r.result.Closed = append(r.result.Closed, t.id)
+			if errors.Is(t.err, errBothSides) {
+				continue // A repetition does not help, and the error says what does.
+			}
 			r.reporter.Printf("tenant %q stays closed; to finish its restore, use: %s; to open it as it is, use: %s",
 				t.id, r.again(), opening(t))
 		}

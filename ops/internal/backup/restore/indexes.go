@@ -63,21 +63,29 @@ func (r *job) nameMissingIndexes(ctx context.Context, targets []*target) error {
 		return err
 	}
 	for _, t := range targets {
-		for _, x := range saved {
-			serves := func(other coord.Index) bool {
-				alike := other.Prefix == x.Prefix && slices.Equal(other.Fields, x.Fields)
-				return alike && other.Tenants.Match(t.id) && (other.Unique || !x.Unique)
-			}
-			if !x.Tenants.Match(t.from) || slices.ContainsFunc(known, serves) {
-				continue
-			}
-			if !x.Tenants.Match(t.id) { // The tenant was restored under another name.
-				x.Tenants = coord.TenantPattern(t.id)
-			}
+		for _, x := range missingIndexes(t, saved, known) {
 			known = append(known, x)
 			r.result.MissingIndexes = append(r.result.MissingIndexes, x)
 			r.reporter.Printf("an index of the backup is missing here; to create it, use: %s", x.Command("create"))
 		}
 	}
 	return nil
+}
+
+// missingIndexes returns those of a target's saved indexes for which no known one serves.
+func missingIndexes(t *target, saved, known []coord.Index) (missing []coord.Index) {
+	for _, x := range saved {
+		serves := func(other coord.Index) bool {
+			alike := other.Prefix == x.Prefix && slices.Equal(other.Fields, x.Fields)
+			return alike && other.Tenants.Match(t.id) && (other.Unique || !x.Unique)
+		}
+		if !x.Tenants.Match(t.from) || slices.ContainsFunc(slices.Concat(known, missing), serves) {
+			continue
+		}
+		if !x.Tenants.Match(t.id) { // The tenant was restored under another name.
+			x.Tenants = coord.TenantPattern(t.id)
+		}
+		missing = append(missing, x)
+	}
+	return missing
 }

@@ -89,6 +89,8 @@ type job struct {
 	versions    int64
 	sameCluster bool // sameCluster is set if the backup is of the cluster that it is restored to.
 
+	comparing sync.Mutex // comparing keeps tenants that finish together from using the Opener at once.
+
 	mu     sync.Mutex
 	result Result // While versions are imported, mu guards result.
 }
@@ -229,12 +231,24 @@ func Run(
 			reporter.Printf("warning: indexes of the backup may be missing here: %s", conn.Describe(err))
 		}
 	}
-	if r.Store != nil && len(r.result.Missing) == 0 {
-		reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine("-since", last.Path))
-	}
+	r.suggestSince(targets)
 	r.result.Versions = r.Records.Load()
 	r.result.Bytes = r.Bytes.Load()
 	return &r.result, nil
+}
+
+// suggestSince prints the flags that continue this restore, unless some tenant would refuse them.
+func (r *job) suggestSince(targets []*target) {
+	hasOther := func(t *target) bool { return r.isKnownTo(t) && t.live.GetRestore().GetRestored() != r.mark() }
+	if r.Store == nil || len(r.result.Missing) > 0 || slices.ContainsFunc(targets, hasOther) {
+		return
+	}
+	var words []string
+	for _, prefix := range r.opts.Prefixes {
+		words = append(words, "-prefix", prefix)
+	}
+	words = append(words, "-since", r.last().Path)
+	r.reporter.Printf("to add only the changes of a later backup, use: %s", human.ShellLine(words...))
 }
 
 // readAll opens and verifies the files.

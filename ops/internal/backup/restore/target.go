@@ -49,7 +49,11 @@ type target struct {
 	state  *pb.RestoreState // state is what the tenant's record says while it gets keys.
 	closed bool             // closed is set while the tenant may be closed for this restore, and is not finished.
 	begun  bool             // begun is set once the tenant may have got a key.
-	newer  int64            // newer counts the keys that have kept a newer version. job.mu guards it.
+
+	// job.mu guards the following fields while versions are imported.
+	newest, newestRecord int64    // These say when the last key and record that were sent took effect.
+	conflicts            int64    // conflicts counts the keys that have changed on both sides.
+	firstConflicts       []string // firstConflicts names some of them.
 }
 
 // findTargets decides for each chosen tenant whether it may be restored. It writes nothing.
@@ -188,12 +192,15 @@ func (r *job) originOf(t *target) string {
 // checkNoBlend fails if a target must be exactly one backup, and has another. Without Options.Since, it would keep
 // the keys that this backup lacks, and the writes that have failed since the other.
 func (r *job) checkNoBlend(t *target) error {
-	restored := t.live.GetRestore().GetRestored()
+	had := t.live.GetRestore()
+	restored := had.GetRestored()
 	switch {
 	case restored == "" || restored == r.mark():
 		return nil
 	case r.opts.Into != "":
 		return r.errForeign(t)
+	case had.GetRestoring() == r.mark(), had.GetReopens() && r.isKnownTo(t):
+		return nil // An earlier run of this restore has closed the tenant.
 	case t.live.GetClosed():
 		return fmt.Errorf("tenant %q is closed, and has another backup, with the id %s; to continue a move, "+
 			"name that backup with -since; to begin again, delete the tenant", t.id, restored)

@@ -53,11 +53,9 @@ func (r *job) restoreSettings(ctx context.Context, t *target) error {
 			return fmt.Errorf("switch on the log of writes of tenant %q: %w", t.id, err)
 		}
 	}
-	// Without the periods, the restored record of an undone write would tell a retry that the write is there.
-	for _, p := range t.saved.Undone {
-		period := &pb.UndonePeriod{From: p.From, To: p.To}
+	for _, period := range r.voidedPeriods(t) {
 		same := func(known *pb.UndonePeriod) bool { return proto.Equal(known, period) }
-		if p.To == 0 || slices.ContainsFunc(t.live.GetUndone(), same) {
+		if slices.ContainsFunc(t.live.GetUndone(), same) {
 			continue
 		}
 		if err := r.setTenant(ctx, t, &pb.SetTenantRequest{Undone: period}); err != nil {
@@ -201,10 +199,10 @@ func (r *job) restore(ctx context.Context, t *target, batch []*format.Version) e
 			versions = append(versions, v)
 		}
 	}
-	if _, err := r.importVersions(ctx, t.live, records); err != nil {
+	if _, err := r.importVersions(ctx, t.live, records, 0); err != nil {
 		return err
 	}
-	done, err := r.importVersions(ctx, t.live, versions)
+	done, err := r.importVersions(ctx, t.live, versions, r.keepAfter(t))
 	if err != nil {
 		return err
 	}
@@ -222,19 +220,23 @@ func (r *job) restore(ctx context.Context, t *target, batch []*format.Version) e
 	r.result.Written += done.GetWritten()
 	r.result.Kept += done.GetKept()
 	r.result.Newer += done.GetNewer()
-	t.newer += done.GetNewer()
+	t.newest = max(t.newest, newestOf(versions))
+	t.newestRecord = max(t.newestRecord, newestOf(records))
+	t.noteConflicts(done.GetChangedKeys())
 	r.mu.Unlock()
 	return nil
 }
 
 // importVersions sends versions, and retries after transient errors.
 func (r *job) importVersions(
-	ctx context.Context, tenant *pb.GetTenantResponse, versions []*format.Version,
+	ctx context.Context, tenant *pb.GetTenantResponse, versions []*format.Version, keepAfter int64,
 ) (done *pb.ImportVersionsResponse, err error) {
 	if len(versions) == 0 {
 		return new(pb.ImportVersionsResponse), nil
 	}
-	req := &pb.ImportVersionsRequest{TenantId: tenant.GetTenantId(), Keyspace: tenant.GetKeyspace(), Versions: versions}
+	req := &pb.ImportVersionsRequest{
+		TenantId: tenant.GetTenantId(), Keyspace: tenant.GetKeyspace(), Versions: versions, KeepAfter: keepAfter,
+	}
 	err = r.conn.RetryIf(ctx, remote.Transient, func(ctx context.Context) (err error) {
 		done, err = r.conn.ImportVersions(ctx, req)
 		return err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
@@ -79,4 +80,28 @@ func (r *job) hasPassed(x coord.Index) bool {
 	return slices.ContainsFunc(r.result.UniqueIndexes, func(c *remote.UniqueCheck) bool {
 		return x.Equal(c.Index) && c.Keys > 0 && c.Duplicates == 0
 	})
+}
+
+// lacksUnique returns a reason to stay closed if a target has come from another cluster, and its clients could store
+// duplicates that were refused there. A copy under another name is not for those clients.
+func (r *job) lacksUnique(ctx context.Context, t *target) (reason string, _ error) {
+	if r.isWhole() || r.sameCluster || r.opts.Into != "" || r.isBackInService(t) {
+		return "", nil
+	}
+	r.comparing.Lock()
+	defer r.comparing.Unlock()
+	saved, live, err := r.indexes(ctx)
+	if err != nil {
+		return "", fmt.Errorf("look for the unique indexes of tenant %q: %w", t.id, err)
+	}
+	var commands []string
+	for _, x := range missingIndexes(t, saved, live) {
+		if x.Unique {
+			commands = append(commands, x.Command("create"))
+		}
+	}
+	if len(commands) == 0 {
+		return "", nil
+	}
+	return "a unique index of the backup is missing here; first use: " + strings.Join(commands, " && "), nil
 }

@@ -1,0 +1,54 @@
+package unique
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+)
+
+// A restore brings the records and receipts of a tenant whose keys may have had other unique indexes. So while those
+// last, a write also looks in the place that this cluster's definitions do not choose. A look is enough, because the
+// tenant was closed while they arrived. Backups have nothing of requests with a stamp.
+
+// mayBeRestored reports whether a restore may have brought the record or the receipt of a request. It does not wait.
+func (e *Enforcer) mayBeRestored(tenantID string, stamp coord.Stamp) bool {
+	if stamp != 0 {
+		return false
+	}
+	tenant, known := e.Cluster.Tenants.Peek(tenantID)
+	return !known || tenant.MayHaveRestoredRecords(time.Now(), e.IdempotencyTTL)
+}
+
+// usesReceipt reports whether a write with an idempotency key must run as a transaction. It may set w.rejection.
+func (e *Enforcer) usesReceipt(ctx context.Context, w *keyWrite, deadline time.Time) (bool, error) {
+	// Without a lease, the definitions could be of any age.
+	permit, err := e.Cluster.Tenants.AwaitPermit(ctx, w.Tenant, coord.Quorum, deadline)
+	if err != nil {
+		return false, err
+	}
+	chosen, err := e.choosesReceipt(ctx, w, &permit, deadline)
+	if err != nil || w.Stamp != 0 || !permit.Tenant.MayHaveRestoredRecords(time.Now(), e.IdempotencyTTL) {
+		return chosen, err
+	}
+
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if chosen {
+		record, err := e.PeekRecord(ctx, &coord.IdempotentRequest{
+			Tenant: permit.Tenant.Keyspace, Key: w.Key, IdempotencyKey: w.IdempotencyKey,
+		})
+		return record.State == 0 || record.Version.Writer.ID == sealWriter, err
+	}
+	receipt := coord.ReceiptKey(w.receiptName())
+	_, err = e.Read(ctx, coord.ReadRequest{Tenant: w.Tenant, Key: receipt, Level: coord.Quorum})
+	if errors.Is(err, coord.ErrKeyNotFound) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
+	}
+	return true, nil
+}
