@@ -30,8 +30,8 @@
 // # Declaring
 //
 // A declaration builds the plain index, sets its flag, waits, repairs, and then looks for older duplicates (declare.go,
-// repair.go and check.go). After the wait, every running write has seen the flag, and has searched after the last one that had
-// not. After the repair, every earlier write is on a quorum, or on no replica. Package handoff drops the
+// repair.go and check.go). After the wait, every running write has seen the flag, and has searched after the last one
+// that had not. After the repair, every earlier write is on a quorum, or on no replica. Package handoff drops the
 // hints of the latter.
 //
 // The command "make test PART=unique" tests this package.
