@@ -29,6 +29,7 @@ type seat struct {
 	folder     string
 	hold, paid string
 	expiry     time.Time
+	late       time.Duration // late is how long after the expiry the payment and the sweeper meet.
 
 	guard       string // guard is the key that the payment reads: the cart or the hold.
 	guardExpiry time.Time
@@ -38,6 +39,9 @@ func (c *Cluster) sellSeat() {
 	const ttl = 150 * time.Millisecond
 	folder := fmt.Sprintf("seat/{%s}/", c.uniqueID())
 	s := &seat{cluster: c, folder: folder, hold: folder + "hold", paid: folder + "paid", expiry: time.Now().Add(ttl)}
+	if c.Rand.IntN(2) == 0 {
+		s.late = 250 * time.Millisecond // Every clock has passed the expiry by then, so no read stores it.
+	}
 	s.guard = s.hold
 	s.guardExpiry = s.expiry
 	if !s.set(s.hold, `{"held":true}`, s.expiry) {
@@ -81,7 +85,7 @@ func (s *seat) pay() (paid bool, a attempt) {
 		if found[s.guard] == "" {
 			return nil
 		}
-		time.Sleep(time.Until(s.guardExpiry) + upTo(rand, 40*time.Millisecond))
+		time.Sleep(time.Until(s.guardExpiry) + s.late + upTo(rand, 40*time.Millisecond))
 		return Values{s.paid: "paid"}
 	})
 	if rand.IntN(4) == 0 {
@@ -107,7 +111,7 @@ func (s *seat) sweep() (released bool, a attempt) {
 		req = Transaction([]string{s.hold, s.paid}, nil, nothing)
 	}
 
-	time.Sleep(time.Until(s.expiry) - upTo(rand, 15*time.Millisecond))
+	time.Sleep(time.Until(s.expiry) + s.late - upTo(rand, 15*time.Millisecond))
 	for {
 		found, a := s.transact(req)
 		if found == nil || found[s.hold] == "" {
@@ -120,7 +124,7 @@ func (s *seat) sweep() (released bool, a attempt) {
 func (s *seat) sweepByQuery() (released bool, a attempt) {
 	index := coord.Index{Tenants: coord.AllTenants, Prefix: "seat/*/", Fields: []string{"held"}}
 	query := coord.QueryRequest{Tenant: Tenant, Prefix: s.folder, Where: `{"held":true}`, Limit: 1}
-	time.Sleep(time.Until(s.expiry) - upTo(s.cluster.Rand, 15*time.Millisecond))
+	time.Sleep(time.Until(s.expiry) + s.late - upTo(s.cluster.Rand, 15*time.Millisecond))
 
 	onTime, a := s.send(func(ctx context.Context, e *engine.Coordinator) error {
 		if err := createIndex(ctx, e, index); err != nil {

@@ -71,6 +71,7 @@ var rangeScenarios = []scenario{
 		holder := onMinority(w, func() error { return w.b.update(appending("d/1")) })
 		holder.SetReach(cluster.Rejected)
 		time.Sleep(time.Second)
+		time.Sleep(w.a.Engine().Cluster.Clock.Lag()) // A recent expiry is settled in any case.
 		listed := w.a.list(folder(1))
 		holder.SetReach(cluster.Up)
 		found, _ := w.a.read("d/1", coord.All, time.Second)

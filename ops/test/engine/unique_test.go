@@ -165,7 +165,7 @@ var takingScenarios = []scenario{
 		}
 		expect(w, "winners", winners, names)
 	})},
-	{"a slow clock extends no value that is taken", finds(mutant.ExtendsFreely), withUniqueNames(func(w *world) {
+	{"a slow clock extends no value that is taken", nil, withUniqueNames(func(w *world) {
 		const lead = 80 * time.Millisecond // A coordinator does not correct so small a difference.
 		w.b.SetSkew(lead)
 		expiring := putting(ada, 1)
@@ -173,6 +173,18 @@ var takingScenarios = []scenario{
 		w.Must(w.a.writeUser(expiring))
 		time.Sleep(expiring.TTL - lead/2)
 		w.Must(w.b.take(bob, 1))
+		w.expectRefused("the extension", w.a.take(ada, 1))
+	})},
+	{"clocks that go back extend no value that is taken", finds(mutant.ExtendsFreely), withUniqueNames(func(w *world) {
+		expiring := putting(ada, 1)
+		expiring.TTL = 5 * time.Second
+		w.Must(w.a.writeUser(expiring))
+		time.Sleep(moment)
+		w.SetSkew(expiring.TTL + time.Second)
+		time.Sleep(time.Second)
+		w.Must(w.b.take(bob, 1))
+		w.SetSkew(0)
+		time.Sleep(time.Second)
 		w.expectRefused("the extension", w.a.take(ada, 1))
 	})},
 }
