@@ -159,6 +159,10 @@ func (c *Catalog) consultMajority(ctx context.Context, p timeouts, k *comparison
 	if err != nil {
 		return err
 	}
+	if err := c.askAtStoredAddresses(ctx, p, r, stored); err != nil {
+		return err
+	}
+	k.absorb(r)
 	if k.known.topology.ID() != k.consulted {
 		return nil // The nodes of the newer topology are asked next.
 	}
@@ -166,6 +170,29 @@ func (c *Catalog) consultMajority(ctx context.Context, p timeouts, k *comparison
 		return c.memory.diverge(fmt.Errorf("%w: it has gone back in time, and only %d of the %d storage nodes that "+
 			"are needed to restore it respond; start the nodes that are down, or name those that are left in: "+
 			"coordinator recover HOST:PORT", coord.ErrDiverged, have, need))
+	}
+	return nil
+}
+
+// askAtStoredAddresses completes r with the silent nodes that respond at another address, which the metadata store has.
+// A node that has moved tells only the store, so even a store that has lost data can have the right address.
+func (c *Catalog) askAtStoredAddresses(ctx context.Context, p timeouts, r *round, stored *state) error {
+	mayHaveMoved := func(silent reply) bool {
+		n := stored.topology.Node(silent.node.ID)
+		return !answered(&silent) && n != nil && n.UUID == silent.node.UUID && n.Address() != silent.node.Address()
+	}
+	if !slices.ContainsFunc(r.replies, mayHaveMoved) {
+		return nil
+	}
+	again, err := c.copies.exchange(ctx, everything, stored.clone(), p)
+	if err != nil {
+		return err
+	}
+	for _, found := range again.replies {
+		i := slices.IndexFunc(r.replies, func(first reply) bool { return first.node.ID == found.node.ID })
+		if i >= 0 && mayHaveMoved(r.replies[i]) && answered(&found) {
+			r.replies[i] = found
+		}
 	}
 	return nil
 }
