@@ -39,6 +39,10 @@ func (v NamedVersion) Exists() bool { return v.Timestamp != 0 }
 // Ballot returns the timestamp and the writer of the version.
 func (v NamedVersion) Ballot() Ballot { return Ballot{v.Timestamp, Writer{namedWriter, v.Hash}} }
 
+// Floor returns the timestamp that all ballots of the put's transaction must exceed. Below the version, the
+// transaction's value could be replaced by a late copy of that version.
+func (v NamedVersion) Floor() int64 { return v.Timestamp }
+
 // Fate returns what has become of the version, given the newest unconditional write of the key's committed state.
 // answer is what a majority has said since about its admissions (see Call.Asks), or FateUnknown if it was not asked.
 func (v NamedVersion) Fate(base Ballot, answer Fate) Fate {

@@ -320,18 +320,13 @@ func (b *batch) prepare(w *writer, call *coord.Call, key *coord.Position, state 
 	// The report precedes the promise. Otherwise this very ballot would count as an undecided earlier round.
 	head := &r.held.head
 	_, r.undecided = b.promises.Report(key, head, state.lowWater)
-	admitted, err := b.promises.HasAdmitted(key, call.Asks, state.lowWater)
+
+	earlier := b.promises.Of(key)
+	admitted, cover, err := b.promises.PrepareAndAnswer(call, key, head, state.lowWater, w.now.Clock)
 	if err != nil {
 		return err
 	}
 	r.admitted = admitted
-
-	earlier := b.promises.Of(key)
-	cover, err := b.promises.Prepare(
-		key, call.Version.Ballot(), call.Intent, call.Repeats, head, state.lowWater, w.now.Clock, call.Hold)
-	if err != nil {
-		return err
-	}
 	b.multiKey.on(w).Cover(key, cover)
 	if err := b.checker.checkPromise(call, earlier); err != nil {
 		return err

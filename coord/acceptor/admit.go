@@ -8,7 +8,7 @@
 // MultiKeyPromises has both phases for a round with several keys. Those promises are stored one by one, and keep every
 // other writer away from their keys until they are released.
 //
-// A node also remembers for a while which named versions it has admitted, and tells a prepare (Promises.HasAdmitted).
+// A node also remembers for a while which named versions it has admitted, and tells in Promises.PrepareAndAnswer.
 package acceptor
 
 import (

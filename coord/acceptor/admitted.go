@@ -81,9 +81,23 @@ func (a *admissions) add(v coord.NamedVersion, now time.Duration) {
 	a.recent.highest = max(a.recent.highest, v.Timestamp)
 }
 
-// HasAdmitted answers coord.Call.Asks, or fails with coord.ErrAdmissionForgotten. The answer for the zero version is
+// PrepareAndAnswer is Prepare for a coord.CallPrepare, and also returns coord.Call.Admitted.
+func (p *Promises) PrepareAndAnswer(
+	call *coord.Call, key *coord.Position, held *coord.Head, lowWater int64, now time.Duration,
+) (admitted bool, cover Cover, err error) {
+	admitted, err = p.hasAdmitted(key, call.Asks, lowWater)
+	if err != nil {
+		return false, Cover{}, err
+	}
+
+	// Without the promise, the replica could admit the version after it has said no.
+	cover, err = p.Prepare(key, call.Version.Ballot(), call.Intent, call.Repeats, held, lowWater, now, call.Hold)
+	return admitted, cover, err
+}
+
+// hasAdmitted answers coord.Call.Asks, or fails with coord.ErrAdmissionForgotten. The answer for the zero version is
 // no. lowWater is the low-water mark of the key's range, which covers what the range's former replicas have admitted.
-func (p *Promises) HasAdmitted(key *coord.Position, v coord.NamedVersion, lowWater int64) (bool, error) {
+func (p *Promises) hasAdmitted(key *coord.Position, v coord.NamedVersion, lowWater int64) (bool, error) {
 	if !v.Exists() {
 		return false, nil
 	}

@@ -149,7 +149,7 @@ func (r *simRequest) arrive(c *simCoordinator, level coord.Level, sent protocol.
 		c.beginUpdate(r)
 		return
 	}
-	if r.put != nil {
+	if r.namesVersion(c) {
 		level = max(level, coord.Quorum)
 		if taken := r.put.arrive(c); taken {
 			return

@@ -27,6 +27,9 @@ type simCoordinator struct {
 	pausedUntil protocol.Instant
 	cutStore    protocol.Instant // the store cannot be reached until then
 
+	// beforeUpgrade makes it choose the way of a stamped put as under the oldest cluster version.
+	beforeUpgrade bool
+
 	hlc        *protocol.HLC
 	env        protocol.Environment
 	queue      kv.Queue
@@ -147,6 +150,7 @@ type simAttempt struct {
 	key               *simKey
 	level             coord.Level
 	reading           bool
+	named             bool           // it is the plain write of a named version
 	machine           checkedMachine // write, read, update or that of multi
 	write             protocol.Write
 	read              protocol.Read
@@ -249,7 +253,8 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		req := coord.WriteRequest{
 			Value: op.value, Delete: op.kind == requestDelete, TTL: op.ttl, IdempotencyKey: idempotencyKey,
 		}
-		if op.put != nil {
+		a.named = op.namesVersion(c)
+		if a.named {
 			req.IdempotencyKey = ""
 			req.Named = op.put.version
 		}

@@ -12,7 +12,9 @@
 // has taken effect. Of a transaction with locks, the simulator has only the locks.
 //
 // In a third of the seeds above 200, most writes with an idempotency key have a
-// stamp, and name their versions (stamps_test.go).
+// stamp, and name their versions (stamps_test.go). Scripts lead their retries to
+// the rare cases: a late version, replicas that have forgotten it, and an upgrade
+// (stamps_schedules_test.go).
 //
 // The simulator runs no maintenance. It injects only the effects that the
 // protocol must tolerate: draining and joint epochs, late deliveries, dropped

@@ -115,6 +115,14 @@ var plantedBugs = []plantedBug{
 	{mutant.OnlyStored, "stamps"},
 	{mutant.NotInherited, "stamps"},
 	{mutant.RestartForgets, "stamps"},
+	{mutant.LowBallot, "stamps"},
+	{mutant.QuestionNoPromise, "versionAfterNo"},
+	{mutant.DoneWithoutReceipt, "yesFromMinority"},
+	{mutant.RoundsUnnoted, "versionInRecovery"},
+	{mutant.NoCover, "retryAfterRestarts"},
+	{mutant.EvictionForgets, "retryAfterEviction"},
+	{mutant.MigrationForgets, "retryAfterMigration"},
+	{mutant.MixedPaths, "retryAfterUpgrade"},
 }
 
 // directions change the configuration that a seed has drawn, so that a run

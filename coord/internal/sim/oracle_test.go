@@ -106,7 +106,7 @@ func (s *sim) noteVersion(a *simAttempt) {
 	}
 	a.known = *h
 	a.record = a.key.records[identityOf(h)]
-	if a.op.put != nil {
+	if a.named {
 		s.noteNamed(a, w.Version)
 		return
 	}

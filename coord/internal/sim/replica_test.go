@@ -207,15 +207,12 @@ func (n *simReplica) prepare(call *simCall) {
 	if call.err == nil {
 		call.err = n.guard(call)
 	}
-	if call.err == nil {
-		call.admitted, call.err = n.promises.HasAdmitted(&k.position, call.asks, n.lowWaterMark(k))
-	}
 	held := &n.data[k.index].version
 	var cover acceptor.Cover
 	if call.err == nil {
 		_, call.undecided = n.promises.Report(&k.position, &held.Head, n.lowWaterMark(k))
-		cover, call.err = n.promises.Prepare(&k.position, call.version.Ballot(), call.intent, call.repeats, &held.Head,
-			n.lowWaterMark(k), n.elapsed(), call.hold)
+		call.admitted, cover, call.err = n.promises.PrepareAndAnswer(
+			call.content(), &k.position, &held.Head, n.lowWaterMark(k), n.elapsed())
 	}
 	if s.traced(k) {
 		s.note(k, "%s is asked to promise %s: holds %s, %v",

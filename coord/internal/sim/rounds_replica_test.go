@@ -69,11 +69,12 @@ func (n *simReplica) guard(call *simCall) error {
 	return n.multiKey.Guard(&coord.Call{Kind: call.kind, Intent: call.intent}, &call.key.position, n.elapsed())
 }
 
-// content returns a call of a multi-key round as the acceptor receives it.
+// content returns a call as the acceptor receives it.
 func (call *simCall) content() *coord.Call {
 	return &coord.Call{
 		Kind: call.kind, Intent: call.intent, Keyspace: call.key.tenant, Key: call.key.key, Token: call.key.token,
-		Epoch: call.epoch, Version: call.version, Hold: call.hold, Round: call.keys,
+		Epoch: call.epoch, Version: call.version, Hold: call.hold, Repeats: call.repeats, Asks: call.asks,
+		Round: call.keys,
 	}
 }
 

@@ -14,6 +14,14 @@ var schedules = map[string]func(*swarm, dice){
 	"expiryBesideRound":     scripted(expiryBesideRound),
 	"expiryBesideUpdate":    scripted(expiryBesideUpdate),
 	"olderWriteAroundRound": scripted(olderWriteAroundRound),
+
+	"versionAfterNo":      scripted(versionAfterNo),
+	"yesFromMinority":     scripted(yesFromMinority),
+	"versionInRecovery":   scripted(versionInRecovery),
+	"retryAfterRestarts":  scripted(retryAfter(restartAll)),
+	"retryAfterEviction":  scripted(retryAfter(evictAll)),
+	"retryAfterMigration": scripted(retryAfter(replaceAllDisks)),
+	"retryAfterUpgrade":   scripted(retryAfterUpgrade),
 }
 
 func TestSchedules(t *testing.T) {
@@ -43,6 +51,7 @@ func scripted(script func(*schedule)) func(*swarm, dice) {
 			coordinators: 3, nodes: 3, tenants: []int{3}, keys: 2, transactions: 1, timeout: 4 * time.Second,
 			latency: [2]time.Duration{time.Millisecond, 100 * time.Microsecond}, sync: w.sync,
 			messageLifetime: coord.MessageLifetime, hintLifetime: coord.DefaultHintLifetime,
+			recordLifetime: coord.DefaultIdempotencyTTL,
 		}
 		w.sync[1] = 100 * time.Microsecond
 		w.script = func(s *sim) {

@@ -41,6 +41,7 @@ func stamps(w *swarm, d dice) {
 
 func (w *swarm) enableStamps(d dice) {
 	w.stamps = d.pick(0.5, 1)
+	w.hot = 0.2
 	w.idempotent = d.pick(0.5, 0.8)
 	w.replay = d.pick(0.1, 0.3)
 	w.impatient = d.pick(0.2, 0.6)
@@ -64,11 +65,12 @@ type putCounts [putWays]int64
 // simPut is what all attempts of a stamped put or delete share.
 type simPut struct {
 	*simRequest
+	stamp   coord.Stamp
 	version coord.NamedVersion
 
 	deciding     *simRequest   // deciding is the transaction that has stored the receipt, or may still do so.
 	transactions []*simRequest // transactions are all that were begun.
-	acknowledged bool          // acknowledged is set once an attempt has said that the version has taken effect.
+	acknowledged bool          // acknowledged is set once an attempt has said that a plain write has taken effect.
 }
 
 // putStep is one run of a put's transaction, or its question.
@@ -86,14 +88,31 @@ func (r *simRequest) stamp(c *simCoordinator) {
 	if s.chance(0.1) {
 		age = s.around(time.Second / 4)
 	}
+	r.stampAt(c.wall().Add(-age))
+}
 
+func (r *simRequest) stampAt(began time.Time) {
+	s := r.s
 	var hash [32]byte
 	for i := range hash {
 		hash[i] = byte(s.Uint32())
 	}
-	r.put = &simPut{simRequest: r, version: coord.Stamp(c.wall().Add(-age).UnixMilli()).Version(hash)}
+	stamp := coord.Stamp(began.UnixMilli())
+	r.put = &simPut{simRequest: r, stamp: stamp, version: stamp.Version(hash)}
 	r.level = max(r.level, coord.Quorum)
 	s.puts = append(s.puts, r.put)
+}
+
+// namesVersion reports whether an attempt through a coordinator does without an idempotency record.
+func (r *simRequest) namesVersion(c *simCoordinator) bool {
+	if r.put == nil {
+		return false
+	}
+	t := c.view.Topology
+	if c.beforeUpgrade {
+		t.Epoch = coord.OldestClusterVersion.FirstEpoch()
+	}
+	return t.NamesVersions(r.put.stamp)
 }
 
 // arrive starts an attempt on a coordinator that is ready, and reports whether that is no plain write.
@@ -101,7 +120,7 @@ func (p *simPut) arrive(c *simCoordinator) (taken bool) {
 	switch {
 	case p.version.Timestamp > c.wall().Add(time.Second/4).UnixNano():
 		p.attemptFailed(coord.NotApplied, false)
-	case p.s.chance(0.2): // The key is hot, the stamp is old, or a limit refuses the write.
+	case p.s.chance(p.s.swarm.hot):
 		p.transact(c, coord.FateUnknown)
 	default:
 		return false
@@ -145,7 +164,7 @@ func (p *simPut) transact(c *simCoordinator, answer coord.Fate) {
 
 func (p *simPut) beginRound(c *simCoordinator, answer coord.Fate) {
 	t := p.s.newTransaction(nil, c.keysBeside(p.key))
-	t.above = p.version.Timestamp
+	t.above = p.version.Floor()
 	for _, part := range t.parts {
 		if part.key == p.key {
 			p.decideBy(part, c, answer)
@@ -266,7 +285,7 @@ func (step *putStep) amend(req *coord.UpdateRequest) {
 	if step.asks {
 		req.Asks = step.version
 	} else {
-		req.Above = step.version.Timestamp
+		req.Above = step.version.Floor()
 	}
 }
 
@@ -286,12 +305,12 @@ func (s *sim) noteNamed(a *simAttempt, v *coord.Version) {
 	}
 }
 
-// checkPuts checks that no stamped put has taken effect both by its named version and by a transaction.
+// checkPuts checks that no stamped put has taken effect both by a plain write and by a transaction.
 func (s *sim) checkPuts() {
 	for _, p := range s.puts {
 		var effects []string
 		if p.acknowledged || p.observed != 0 {
-			effects = append(effects, "its named version")
+			effects = append(effects, "a plain write")
 		}
 		for _, r := range p.transactions {
 			stored := r.changed

@@ -78,7 +78,8 @@ type swarm struct {
 	leases         bool       // the first key is a lease
 	idempotent     float64    // share of writes that have an idempotency key
 	stamps         float64    // share of those that name their versions
-	reuse          float64    // share of those that use the key of another request
+	hot            float64    // share of their attempts that skip the plain write, as for a hot key or a refusal
+	reuse          float64    // share of writes with an idempotency key that use the key of another request
 	replay         float64    // share of those that repeat a request that has ended
 	impatient      float64    // share of those that are sent to several coordinators at the same time
 	retry          float64    // chance that a failed one is sent again

@@ -155,8 +155,7 @@ func (p *put) run() (coord.UpdateResult, error) {
 	w.Covered = p.covered
 	w.Stamped = true
 	w.put = p
-	// Below the version, the transaction's value could be replaced by a late copy of that version.
-	w.Above = p.version.Timestamp
+	w.Above = p.version.Floor()
 
 	result, err := p.x.Run(p.ctx, w)
 	if !errors.Is(err, errMustAsk) {
