@@ -91,12 +91,14 @@ type StateChange struct {
 // Apply returns the changed state.
 func (c StateChange) Apply(s TenantState, now time.Time) TenantState {
 	// A tenant that is closed for another reason, such as an interrupted restore, is not the undo's to open.
-	if c.Closed != nil && (!s.Closed || c.ForUndo == "") {
+	isForeign := s.Closed && c.ForUndo != "" && c.ForUndo != s.ClosedForUndo
+	if c.Closed != nil && !isForeign {
 		s.ClosedForUndo = c.ForUndo
 		s.Closed = *c.Closed
 		s.Restore.Reopens = false // Whoever has closed the tenant last decides when it opens.
 	}
 	if !s.Closed {
+		s.ClosedForUndo = ""
 		s.Restore.Restoring = "" // Whoever opens a tenant accepts its keys as they are.
 	}
 	if c.Restore != nil {

@@ -8125,7 +8125,7 @@ type SetTenantRequest struct {
 	Restore       *RestoreState `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`                // replaces the whole state
 	Undone        *UndonePeriod `protobuf:"bytes,6,opt,name=undone,proto3" json:"undone,omitempty"`                  // an undo adds it; it is remembered for as long as an idempotency record
 	Keyspace      string        `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`              // that of GetTenant, so that a later tenant with the same id does not change; empty: any
-	ForUndo       string        `protobuf:"bytes,8,opt,name=for_undo,json=forUndo,proto3" json:"for_undo,omitempty"` // with closed: the id of the undo that closes the tenant; ignored if it is closed already
+	ForUndo       string        `protobuf:"bytes,8,opt,name=for_undo,json=forUndo,proto3" json:"for_undo,omitempty"` // with closed: the id of an undo, which leaves the tenant closed if it is so for another reason
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

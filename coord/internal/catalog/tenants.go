@@ -57,10 +57,14 @@ func (c *Catalog) Tenant(ctx context.Context, id string) (coord.Tenant, error) {
 	return c.fence.Tenant(ctx, id)
 }
 
-// storedTenant is Reader.Tenant with the metadata store. A tenant without any record is left to usableTenant,
-// because the store may have been lost.
+// storedTenant is Reader.Tenant with the metadata store. A tenant without any record, or with an older one than is
+// remembered, is left to usableTenant, because the store may have been lost or gone back in time.
 func (c *Catalog) storedTenant(ctx context.Context, id string) (coord.Tenant, error) {
+	seen, _ := c.memory.tenant(id)
 	t, err := c.fence.Tenant(ctx, id)
+	if err == nil && seen.After(t.Record()) {
+		return c.usableTenant(ctx, id)
+	}
 	if !errors.Is(err, coord.ErrTenantNotFound) {
 		return t, err
 	}

@@ -94,6 +94,20 @@ var olderMetadataIsRestored = scenario{cluster.Config{}, func(c *cluster.Cluster
 
 func TestCatalog_OlderMetadataIsRestored(t *testing.T) { olderMetadataIsRestored.run(t) }
 
+func TestCatalog_TenantDoesNotGoBackWithTheStore(t *testing.T) {
+	cluster.Run(t, cluster.Config{}, func(c *cluster.Cluster) {
+		createTenant(c, "shop", 3)
+		dump := c.DumpMetadata()
+		_, err := c.Engine().Tenants.SetTenant(c.Context(), "shop", coord.SettingsChange{Frozen: new(true)})
+		c.Must(err)
+
+		c.RevertMetadata(dump)
+		tenant, err := c.Engine().Tenants.Tenant(c.Context(), "shop")
+		c.Must(err)
+		expect(c, "the tenant is frozen", tenant.Frozen, true)
+	})
+}
+
 // The store loses a migration that has not begun. A coordinator that has not heard of it restores
 // the store, and may reach no node at first.
 func TestCatalog_QueuedMigrationIsRestored(t *testing.T) {

@@ -153,6 +153,33 @@ func TestBackup_LargeUndoKeepsItsTenantClosedUntilItIsDone(t *testing.T) {
 	})
 }
 
+func TestBackup_LargeUndoOpensItsTenantAfterTheStoreWentBack(t *testing.T) {
+	withManyTakings(t, func(s *chainSite, opts undo.Options) {
+		whileOpen := s.DumpMetadata()
+		s.interceptUndo(func() error {
+			s.RevertMetadata(whileOpen)
+			return nil
+		})
+		s.expect("counts", s.runUndo(opts).Counts, "map[restore:101]")
+
+		// Each change restores the store first.
+		_, err := s.conn.SetTenant(s.Context(), &pb.SetTenantRequest{TenantId: "shop", Frozen: new(false)})
+		s.Must(err)
+		s.expectShopClosed(false)
+	})
+}
+
+func TestBackup_LargeUndoLeavesAnOperatorsClosingAlone(t *testing.T) {
+	withManyTakings(t, func(s *chainSite, opts undo.Options) {
+		s.interceptUndo(func() error {
+			_, err := s.conn.SetTenant(s.Context(), &pb.SetTenantRequest{TenantId: "shop", Closed: new(true)})
+			return err
+		})
+		s.expect("counts", s.runUndo(opts).Counts, "map[restore:101]")
+		s.expectShopClosed(true)
+	})
+}
+
 // printed is a reporter that keeps its messages.
 type printed struct {
 	progress.Silent

@@ -240,7 +240,7 @@ func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
 		change.Undone = &coord.UndonePeriod{From: p.From, To: p.To}
 	}
 
-	if req.ForUndo != "" && !req.GetClosed() {
+	if req.ForUndo != "" && req.Closed == nil {
 		return change, check.Invalid("for_undo is set, want it only with closed")
 	}
 	if err := check.Text("for_undo", req.ForUndo, 0, coord.MaxIDBytes); err != nil {

@@ -131,14 +131,11 @@ func (u *job) reopen(ctx context.Context, t *tenant, failure error) error {
 	return failure
 }
 
-// open opens a tenant, unless it is closed for another reason by now, or was never closed.
+// open opens a tenant, unless it is closed for another reason by now. The coordinator decides that within the change,
+// because a read could find a store that has gone back to before the closing.
 func (u *job) open(ctx context.Context, t *tenant) error {
-	live, err := remote.Call(ctx, u.conn, u.conn.GetTenant, &pb.GetTenantRequest{TenantId: t.Tenant})
-	if err != nil || live.ClosedForUndo != u.id() {
-		return err
-	}
-	req := &pb.SetTenantRequest{TenantId: t.Tenant, Keyspace: t.keyspace, Closed: new(false)}
-	_, err = remote.Call(ctx, u.conn, u.conn.SetTenant, req)
+	req := &pb.SetTenantRequest{TenantId: t.Tenant, Keyspace: t.keyspace, Closed: new(false), ForUndo: u.id()}
+	_, err := remote.Call(ctx, u.conn, u.conn.SetTenant, req)
 	return err
 }
 
