@@ -17,6 +17,7 @@ import sys
 import time
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from functools import partial
 from inspect import isawaitable
 from multiprocessing.connection import Connection
 from typing import Any
@@ -150,7 +151,12 @@ class Calls:
             return (await asyncio.gather(*(self.make(**call) for call in calls)))[-1]
         if not hasattr(self.db, "gather"):
             return [self.run(call) for call in calls][-1]
-        return self.db.gather(*(lambda _, call=call: self.run(call) for call in calls))[-1]
+        results = self.db.gather(*(partial(self.gathered, **call) for call in calls))
+        return [await parsed(found if isinstance(found, list) else [found]) for found in results][-1]
+
+    def gathered(self, calls: Any, op: str, where: Any = None, **arguments: Any) -> Any:
+        conditions = {"where": self.where(where)} if where else {}
+        return getattr(calls, "range" if op == "list" else op)(**conditions, **arguments)
 
     async def watch(self, prefix: str, changes: int, token: str | None = None) -> int:
         seen: set[str] = set()

@@ -1,14 +1,16 @@
 """The functions of Client.gather share a request."""
 
+import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import Any
 
 import pytest
 from conftest import Relay
 from test_gather import ROUTE
 
-from pairdb import Client, ConditionNotMet, InvalidRequest
+from pairdb import Call, Calls, Client, ConditionNotMet, InvalidRequest
 from pairdb.testing import Cluster
 
 
@@ -19,33 +21,74 @@ def client(relay: Relay, tenant: str, blocking: Client) -> Iterator[Client]:
         yield client
 
 
-def increments(count: int) -> list[Callable[[Client], int]]:
-    return [partial(Client.increment, key=f"n/{i}", delta=i) for i in range(count)]
+def increments(count: int) -> list[Callable[[Calls], Call[int]]]:
+    return [partial(Calls.increment, key=f"n/{i}", delta=i) for i in range(count)]
 
 
 def test_reads_share_one_request_and_keep_its_connection(client: Client, relay: Relay) -> None:
     for _ in range(2):
-        entry, absent, listed, page, lazy = client.gather(
+        entry, absent, listed, page, keys = client.gather(
             lambda d: d.get("a"),
             lambda d: d.get("absent"),
-            lambda d: [entry.key for entry in d.range(limit=2)],
+            lambda d: d.range(limit=2),
             lambda d: d.query_page("b", {"n": 2}, scan=True),
             lambda d: d.keys(limit=1),
         )
-        assert (entry and entry.json(), absent, listed, list(lazy)) == ({"n": 1}, None, ["a", "b"], ["a"])
+        assert (entry and entry.json(), absent, [e.key for e in listed], keys) == ({"n": 1}, None, ["a", "b"], ["a"])
         assert [entry.key for entry in page.entries] == ["b"]
         assert (relay.take(ROUTE), len(relay.connections)) == ([b"batch/calls"], 1)
 
 
 def test_other_calls_follow_alone(client: Client, relay: Relay) -> None:
-    found = client.gather(
-        lambda d: len(d.get_many(["a", "b"])),
-        lambda d: len(entry.value) if (entry := d.get("large")) else 0,
-        lambda _: 0,
-        lambda d: d.increment("n") + d.increment("n"),
+    many, large, none, sum_ = client.gather(
+        lambda d: d.get_many(["a", "b"]), lambda d: d.get("large"), lambda d: d.get_many([]), lambda d: d.increment("n")
     )
-    assert found == (2, 100_000, 0, 3)
-    assert relay.take(ROUTE) == [b"batch/calls", b"transactions", b"keys/", b"batch/read"]
+    assert (list(many), large and len(large.value), none, sum_) == (["a", "b"], 100_000, {}, 1)
+    assert relay.take(ROUTE) == [b"batch/calls", b"batch/read", b"keys/"]
+
+
+def test_a_function_that_iterates_gets_its_own_request(client: Client, relay: Relay) -> None:
+    iterating: Any = lambda d: [key.upper() for key in d.keys(limit=2)]  # noqa: E731
+    assert client.gather(iterating, *increments(2)) == (["A", "B"], 0, 1)
+    assert relay.take(ROUTE) == [b"keys", b"batch/calls"]
+
+
+def test_functions_never_overlap(client: Client, tenant: str, cluster: Cluster) -> None:
+    current, lock = threading.local(), threading.Lock()
+
+    def read(owner: str, d: Calls) -> Call[Any]:
+        assert lock.acquire(blocking=False)
+        current.tenant = owner
+        call = d.for_tenant(current.tenant).get("a")
+        assert current.tenant == owner
+        lock.release()
+        return call
+
+    own, foreign = client.gather(partial(read, tenant), partial(read, cluster.new_tenant()))
+    assert (bool(own), foreign) == (True, None)
+
+
+@pytest.mark.parametrize(
+    ("function", "error"),
+    [
+        (lambda d: d.get("a") is None, InvalidRequest),
+        (lambda d: d.get("a") or d.put("d", 1), InvalidRequest),
+        (lambda d: [d.put("d", 1), d.put("e", 1)][1], InvalidRequest),
+        (lambda d: d.get("a").json(), AttributeError),
+    ],
+)
+def test_a_function_that_uses_a_result_is_refused(client: Client, relay: Relay, function: Any, error: Any) -> None:
+    with pytest.raises(error, match="want a function that returns one call as it is"):
+        client.gather(lambda d: d.put("c", 1), function)
+    assert relay.take(ROUTE) == []
+
+
+def test_the_argument_ends_with_its_gather(client: Client) -> None:
+    escape: Any = lambda d: d  # noqa: E731
+    kept: Any
+    (kept,) = client.gather(escape)
+    with pytest.raises(InvalidRequest, match="after its gather"):
+        kept.put("c", 1)
 
 
 @pytest.mark.parametrize("route", [b"batch/calls", b"batch/other"])
@@ -67,29 +110,22 @@ def test_broken_connection_repeats_no_effect(client: Client, relay: Relay) -> No
 
 def test_first_error_is_raised_after_all_functions(client: Client) -> None:
     with pytest.raises(ConditionNotMet, match="not_applied"):
-        client.gather(lambda d: d.put("a", 1, if_absent=True), lambda _: 1 / 0, lambda d: d.put("c", 1))
+        client.gather(lambda d: d.put("a", 1, if_absent=True), lambda d: d.increment("b"), lambda d: d.put("c", 1))
     assert client.get("c")
 
 
-def test_many_functions_do_not_exhaust_the_stack(client: Client, relay: Relay) -> None:
-    assert client.gather(*increments(200)) == tuple(range(200))
-    assert relay.take(ROUTE) == [b"batch/calls"] * 7
+def test_a_request_has_up_to_256_calls(client: Client, relay: Relay) -> None:
+    assert client.gather(*increments(600)) == tuple(range(600))
+    assert relay.take(ROUTE) == [b"batch/calls"] * 3
     assert client.gather(*increments(0)) == ()
 
 
-def test_a_deep_caller_gets_smaller_groups(client: Client) -> None:
-    def descend(frames: int) -> tuple[int, ...]:
-        return descend(frames - 1) if frames else client.gather(*increments(32))
-
-    assert descend(750) == tuple(range(32))
-
-
 def test_an_async_function_is_refused(client: Client) -> None:
-    async def put(db: Client) -> None:
-        db.put("c", 1)
+    async def put(d: Calls) -> None:
+        d.put("c", 1)
 
     with pytest.raises(InvalidRequest, match="not async"):
-        client.gather(put)
+        client.gather(put)  # type: ignore[arg-type]
 
 
 def test_tenants_share_a_request(client: Client, relay: Relay, cluster: Cluster) -> None:
@@ -100,14 +136,14 @@ def test_tenants_share_a_request(client: Client, relay: Relay, cluster: Cluster)
 
 def test_threads_gather_apart(client: Client) -> None:
     def gather(thread: int) -> tuple[int, ...]:
-        return client.gather(*(partial(Client.increment, key=f"{thread}/{i}", delta=thread) for i in range(5)))
+        return client.gather(*(partial(Calls.increment, key=f"{thread}/{i}", delta=thread) for i in range(5)))
 
     with ThreadPoolExecutor(8) as pool:
         assert list(pool.map(gather, range(8))) == [(thread,) * 5 for thread in range(8)]
 
 
 def test_interruption_ends_all_functions_and_leaves_the_client_whole(client: Client, relay: Relay) -> None:
-    def interrupt(_: Client) -> None:
+    def interrupt(_: Calls) -> Call[None]:
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):

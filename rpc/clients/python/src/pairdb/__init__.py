@@ -7,8 +7,9 @@ Operations retry and fail over until their timeout, and never apply a write twic
 """
 
 from ._aggregate import Aggregate
+from ._blocking_gather import Call
 from ._change import Changed
-from ._client import AsyncClient, Client, Lease, Transaction
+from ._client import AsyncClient, Calls, Client, Lease, Transaction
 from ._codec import Codec
 from ._commit import (
     CommitResult,
@@ -83,6 +84,8 @@ __all__ = [
     "AsyncClient",
     "AsyncLease",
     "AsyncTransaction",
+    "Call",
+    "Calls",
     "Change",
     "Changed",
     "ChangesMissed",

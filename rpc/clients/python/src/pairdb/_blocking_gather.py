@@ -1,148 +1,181 @@
-"""The Gatherer of Client: the first calls of the functions of `gather` share a request.
+"""The calls of `Client.gather`, which share a request.
 
-A blocking function cannot be suspended, but it can wait on the stack. So where a call would send its request, it runs
-the next function instead. The innermost call sends all requests together, and each call finds its response as the
-stack unwinds. The functions thus need no threads, run once, and use the ordinary operations with their retries.
+Each function of `gather` returns one call, whose operation is suspended where it would send its request. Once all
+functions have returned, the requests are sent together, and each operation goes on with its ordinary retries.
+No function of the application is ever suspended, so none meets the locks or thread-local values of another.
 """
 
 import json
-import sys
-from collections import deque
-from collections.abc import Callable, Generator, Sequence
-from contextvars import ContextVar, copy_context
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from contextvars import copy_context
 from copy import copy
 from dataclasses import dataclass
-from threading import get_ident
-from traceback import walk_stack
+from types import coroutine
+from typing import Any, Generic, NoReturn, TypeVar
 
 from ._addresses import Address
-from ._calls import RESULTS, Alone, Gatherer, Party, Route, batches, decode, is_shareable, shared_request
-from ._driver import Driver
-from ._errors import PairDBError, Unavailable
+from ._blocking_driver import run
+from ._calls import RESULTS, Alone, Party, Route, batches, decode, is_shareable, shared_request
+from ._driver import Driver, T
+from ._errors import InvalidRequest, PairDBError, Unavailable
+from ._help import internal
 from ._http import MALFORMED, Request, Response, exchange_error
-from ._interruptions import is_interruption, raise_if_interruption
+from ._interruptions import raise_if_interruption
 
-_MAX_FUNCTIONS = 32
-"""How many functions wait on the stack, if it has room."""
-_FRAMES_PER_FUNCTION = 15
-_SPARE_FRAMES = 200
-"""Remain for the innermost function and its request."""
+T_co = TypeVar("T_co", covariant=True)
 
-_current: ContextVar["_Round | None"] = ContextVar("round", default=None)
+
+def _misuse(what: str) -> InvalidRequest:
+    want = 'want a function that returns one call as it is, such as lambda d: d.get("a")'
+    return InvalidRequest(f"{what}, {want}; the results exist only after gather", "not_applied")
 
 
 @dataclass(eq=False, slots=True)
-class _Call:
+class _Attempt:
+    address: Address
     request: Request
     answer: Response | Exception | None = None
 
 
-class _Round:
-    """The functions that wait for each other."""
-
-    def __init__(self, gatherer: Gatherer, functions: Sequence[Callable[[], object]]) -> None:
-        self.gatherer = gatherer
-        self.thread = get_ident()
-        self.calls: dict[Party, list[_Call]] = {}
-        self.sent = False
-        self.results: list[object] = [None] * len(functions)
-        self.errors: dict[int, BaseException] = {}
-        self._unstarted = deque(enumerate(functions))
-        # A function must not inherit the span of the call in which it happens to run.
-        self._context = copy_context()
-
-    def run_unstarted(self) -> None:
-        while self._unstarted:
-            place, function = self._unstarted.popleft()
-            try:
-                self.results[place] = self._context.copy().run(self._run, function)
-            except BaseException as error:
-                self.errors[place] = error
-                if not isinstance(error, Exception) or is_interruption(error):
-                    raise
-
-    def _run(self, function: Callable[[], object]) -> object:
-        _current.set(self)
-        result = function()
-        return list(result) if isinstance(result, Generator) else result
+@coroutine
+def _suspend(attempt: _Attempt) -> Generator[_Attempt, None, None]:
+    yield attempt
 
 
-def _round_size() -> int:
-    room = sys.getrecursionlimit() - sum(1 for _ in walk_stack(None)) - _SPARE_FRAMES
-    return max(1, min(room // _FRAMES_PER_FUNCTION, _MAX_FUNCTIONS))
+class Call(Generic[T_co]):
+    """A call that `gather` will send. It has no result yet, so the function must return it as it is."""
+
+    @internal
+    def __init__(self, operation: Coroutine[Any, None, T_co]) -> None:
+        self._operation = operation
+        self._context = copy_context()  # The operation's span must not become the parent of the next call.
+        self._result: Any = None
+        self._attempt = self._step()
+
+    def _step(self) -> _Attempt | None:
+        """Run the operation until it waits for a response, or to its end."""
+        try:
+            waiting: _Attempt = self._context.run(self._operation.send, None)
+        except StopIteration as end:
+            self._result = end.value
+            return None
+        return waiting
+
+    def _finish(self) -> Any:
+        while self._attempt:
+            self._attempt.answer = self._attempt.answer or Alone()
+            self._attempt = self._step()
+        return self._result
+
+    def __bool__(self) -> NoReturn:
+        raise _misuse("a function of gather tests the result of its call")
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(_misuse(f"a function of gather uses .{name} of its call's result").args[0])
 
 
-def run_together(gatherer: Gatherer, functions: Sequence[Callable[[], object]]) -> tuple[object, ...]:
-    """Run all functions, and return their results, or raise the error of the first that has failed."""
-    size = _round_size()
-    rounds = [_Round(gatherer, functions[start : start + size]) for start in range(0, len(functions), size)]
-    for each in rounds:
-        each.run_unstarted()
-    for each in rounds:
-        if each.errors:
-            raise each.errors[min(each.errors)]
-    return tuple(result for each in rounds for result in each.results)
+class Listing(Call[list[T]]):
+    """The call of an iterator. If the function iterates by itself, the call needs a request of its own."""
+
+    def __iter__(self) -> Iterator[T]:
+        return iter(self._finish())
 
 
-class BlockingGatherer:
-    def __init__(self, driver: Driver) -> None:
+class Round:
+    """The Gatherer of one `gather`."""
+
+    def __init__(self, driver: Driver, route: Route) -> None:
         self._driver = driver
-        self._route = Route()
+        self._route = route
+        self._attempts: list[_Attempt] = []
+        self._sent = False
+        self._ended = False
+        self.address: Address | None = None
 
-    @property
-    def _round(self) -> _Round | None:
-        """The round that the caller's function belongs to, until it is sent. Another thread may have its context."""
-        found = _current.get()
-        return found if found and found.gatherer is self and not found.sent and found.thread == get_ident() else None
+    def run(self, functions: Iterable[Callable[[], object]]) -> tuple[object, ...]:
+        """Return the results of the functions' calls, or raise the error of the first that has failed."""
+        returned: list[object] = []
+        try:
+            for function in functions:
+                first = len(self._attempts)
+                returned.append(function())
+                self._check(len(returned), returned[-1], self._attempts[first:])
+            self._sent = True
+            run(self._flush())
+            return _results(returned)
+        finally:
+            self._ended = True
+            for call in returned:
+                if isinstance(call, Call):
+                    call._context.run(call._operation.close)
 
-    @property
-    def address(self) -> Address | None:
-        waiting = self._round
-        return next((address for address, _, _ in waiting.calls), None) if waiting else None
+    @staticmethod
+    def _check(number: int, returned: object, made: list[_Attempt]) -> None:
+        own = returned._attempt if isinstance(returned, Call) else None
+        if any(attempt is not own and not attempt.answer for attempt in made):
+            raise _misuse(f"function {number} of gather makes a call that it does not return")
 
     def takes(self, request: Request) -> bool:
-        return self._round is not None  # A call that cannot share waits too, or it would delay the earlier ones.
+        if self._ended:
+            raise _misuse("the argument of a function is used after its gather")
+        return not self._sent  # A call that cannot share waits too, so that a faulty function leaves no write behind.
 
     async def send(self, address: Address, request: Request) -> Response:
-        waiting = self._round
-        if not waiting:
+        if self._sent:
             raise Alone
-        call = _Call(request)
-        if party := is_shareable(request) and self._route.party(address, request):
-            waiting.calls.setdefault(party, []).append(call)
-        else:
-            call.answer = Alone()
+        attempt = _Attempt(address, request)
+        self._attempts.append(attempt)
+        self.address = self.address or address
+        await _suspend(attempt)
+        if isinstance(attempt.answer, Response):
+            return attempt.answer
+        raise attempt.answer or Alone()
 
-        waiting.run_unstarted()
-        if not waiting.sent:
-            waiting.sent = True
-            await self._flush(waiting)
-        if isinstance(call.answer, Response):
-            return call.answer
-        raise call.answer or Unavailable("the response ended early")
+    async def _flush(self) -> None:
+        self.address = None  # A retry must be free to choose another coordinator.
+        parties: dict[Party, list[_Attempt]] = {}
+        for attempt in self._attempts:
+            party = is_shareable(attempt.request) and self._route.party(attempt.address, attempt.request)
+            if party and not attempt.answer:
+                parties.setdefault(party, []).append(attempt)
 
-    async def _flush(self, waiting: _Round) -> None:
-        for (address, authorization, _), calls in waiting.calls.items():
-            for batch in batches(calls):
+        for (address, authorization, _), attempts in parties.items():
+            for batch in batches(attempts):
+                failure: Exception = Unavailable("the response ended early")
                 try:
                     await self._exchange(address, authorization, batch)
                 except (PairDBError, Alone) as error:
-                    for call in batch:
-                        call.answer = call.answer or copy(error)
+                    failure = error
+                for attempt in batch:
+                    attempt.answer = attempt.answer or copy(failure)
 
-    async def _exchange(self, address: Address, authorization: str | None, batch: dict[_Call, bytes]) -> None:
+    async def _exchange(self, address: Address, authorization: str | None, batch: dict[_Attempt, bytes]) -> None:
         """Read the response whole, because the driver closes the connection of a stream."""
-        calls = list(batch)
-        if len(calls) == 1:
+        attempts = list(batch)
+        if len(attempts) == 1:
             raise Alone
         request = shared_request(authorization, batch)
-        request.gives_up = lambda: all(call.request.gives_up and call.request.gives_up() for call in calls)
+        request.gives_up = lambda: all(each.request.gives_up and each.request.gives_up() for each in attempts)
         response = await self._driver.send(address, request)
         if response.status != 200 or response.content_type != RESULTS:
             raise self._route.refusal(address, request, response)
         try:
             for result in map(json.loads, response.content.splitlines()):
-                calls[result.get("index", 0)].answer = decode(result, response)
+                attempts[result.get("index", 0)].answer = decode(result, response)
         except MALFORMED as error:
             raise_if_interruption(error)
             raise exchange_error(address, error) from error
+
+
+def _results(returned: list[object]) -> tuple[object, ...]:
+    results: list[object] = []
+    errors: list[Exception] = []
+    for each in returned:
+        try:
+            results.append(each._finish() if isinstance(each, Call) else each)
+        except Exception as error:
+            raise_if_interruption(error)
+            errors.append(error)
+    if errors:
+        raise errors[0]
+    return tuple(results)

@@ -27,7 +27,7 @@ from . import (
 from ._addresses import TLS, Address, File
 from ._arguments import check
 from ._blocking_driver import BlockingDriver, run
-from ._blocking_gather import run_together
+from ._blocking_gather import Call, Listing, Round
 from ._codec import Codec
 from ._coordinators import Coordinators
 from ._driver import Driver, T
@@ -50,7 +50,7 @@ C = TypeVar("C")
 D = TypeVar("D")
 E = TypeVar("E")
 F = TypeVar("F")
-_Call = Callable[["Client"], T]
+_Call = Callable[["Calls"], Call[T]]
 Self = TypeVar("Self", bound="_Base")
 
 
@@ -357,6 +357,44 @@ class Lease:
         return run(self._lease.wait_lost(timeout))
 
 
+def _gathered(operation: _Operation[P, Coroutine[Any, Any, T]]) -> _Method[P, Call[T]]:
+    return _adapted(operation, Call, GenericAlias(Call, result_of(operation)))
+
+
+def _listed(operation: _Operation[P, AsyncGenerator[T, None]]) -> _Method[P, Call[list[T]]]:
+    async def collect(items: AsyncGenerator[T, None]) -> list[T]:
+        return [item async for item in items]
+
+    item, _ = get_args(result_of(operation))
+    return _adapted(operation, lambda items: Listing(collect(items)), GenericAlias(Call, GenericAlias(list, item)))
+
+
+@name_methods
+class Calls(_Base):
+    """The argument of a function of `Client.gather`. Its methods are those of the client, but return a Call."""
+
+    @internal
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    get = _gathered(_keys.get)
+    put = _gathered(_keys.put)
+    delete = _gathered(_keys.delete)
+    increment = _gathered(_commit.increment)
+    patch = cast(PatchMethod[Call[Sums], Call[Entry]], _gathered(_commit.patch))
+    get_many = _gathered(_batches.get_many)
+    commit = _gathered(_commit.commit)
+    range = _listed(_listing.range_)
+    keys = _listed(_listing.keys)
+    stats = _listed(_listing.stats)
+    stat = _gathered(_listing.stat)
+    query = _listed(_query.query)
+    query_page = _gathered(_query.query_page)
+    count = _gathered(_aggregate.count)
+    count_by = _gathered(_aggregate.count_by)
+    aggregate = _gathered(_aggregate.aggregate)
+
+
 @name_methods
 class Client(_Base):
     """A blocking client, safe for threads. Use it with `with`, or call `close`.
@@ -444,20 +482,22 @@ class Client(_Base):
         *more: _Call[T],
     ) -> tuple[T, ...]: ...
     def gather(self, *functions: _Call[Any]) -> tuple[Any, ...]:
-        """Call each function with this client, send their first calls in one request, and return their results.
+        """Send the call that each function returns in one request, and return the results in order.
 
             user, page = db.gather(lambda d: d.get("user/ada"), lambda d: d.query_page("post/", {"author": "ada"}))
 
-        Calls on single keys, commits, and the first page of a listing or query with a `limit` of up to 128 can share a
-        request, 32 at a time. Other calls and retries follow one after another, while all timeouts run.
-        An iterator of the client comes back as a list.
+        The result of an iterator is a list. Calls on single keys, commits, and the first page of a listing or query
+        with a `limit` of up to 128 can share a request. Other calls and retries follow one after another, while all
+        timeouts run.
 
-        The calls are no transaction, and have no order. All functions run to their end, in this thread.
-        If some raise an exception, `gather` then raises the first one's. While a function waits in its first call, the
-        others run. So it must not hold a lock that they need, or rely on a thread-local variable that they change.
+        The calls are no transaction, and have no order. If some fail, the others still run, and `gather` raises the
+        first error. If a function raises an exception, no call is sent.
         """
         check(("gathered", function) for function in functions)
-        return run_together(self._session.local.gatherer, [partial(function, self) for function in functions])
+        session = copy(self._session)
+        session.gatherer = shared = Round(session.driver, session.local.route)
+        calls = Calls(session)
+        return shared.run(partial(function, calls) for function in functions)
 
     def __enter__(self: Self) -> Self:
         return self

@@ -41,9 +41,9 @@ class _Call:
 
 
 class LoopGatherer:
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: Driver, route: Route) -> None:
         self._driver = driver
-        self._route = Route()
+        self._route = route
         self._round: dict[Party, list[_Call]] = {}
         self._senders: dict[asyncio.Task[None], list[_Call]] = {}
         self.address: Address | None = None

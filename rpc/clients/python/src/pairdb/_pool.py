@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 from ._addresses import TLS, ContendedKeys
-from ._blocking_gather import BlockingGatherer
-from ._calls import Gatherer
+from ._calls import Gatherer, Route
 from ._comparison import Comparisons
 from ._coordinators import Coordinators
 from ._driver import Driver, Event, Semaphore
@@ -65,7 +64,8 @@ class Local:
     def __init__(self, driver: Driver, tokens: Tokens) -> None:
         self.driver = driver
         self.renewer = Renewer(tokens, driver)
-        self.gatherer: Gatherer = LoopGatherer(driver) if driver.suspends else BlockingGatherer(driver)
+        self.route = Route()
+        self.gatherer: Gatherer | None = LoopGatherer(driver, self.route) if driver.suspends else None
         self.requests = Slots(driver.semaphore, _MAX_REQUESTS) if driver.semaphore else None
         self.gathered_calls = Slots(driver.semaphore, _MAX_GATHERED_CALLS) if driver.semaphore else None
         self.turns: dict[tuple[str, str], Event] = {}

@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Literal
 
 from ._addresses import Address, pick
-from ._calls import Alone
+from ._calls import Alone, Gatherer
 from ._codec import Codec
 from ._comparison import Wait
 from ._driver import Driver, T
@@ -67,6 +67,8 @@ class Session:
     idempotent: bool
     codec: Codec
     owns_pool: bool = True
+    gatherer: Gatherer | None = None
+    """Takes the calls that the functions of `gather` make."""
 
     def __post_init__(self) -> None:
         self.tenant_id = self.tenant or "default"
@@ -148,7 +150,8 @@ class Session:
         tokens = self.pool.tokens
         credential = tokens.current
         calls_at_rejection: int | None = None
-        gather = local.gatherer.takes(request)
+        gatherer = self.gatherer or local.gatherer
+        gather = gatherer if gatherer and gatherer.takes(request) else None
         contended = self.pool.contended
         follow = contended.follow(request.tenant, request.contends) if request.contends else None
         urgent = request.streams or (request.path == "leases/" and request.writes)
@@ -164,11 +167,12 @@ class Session:
             try:
                 credential = await self._authorize(local, request, last_start)
                 addresses = await self.pool.coordinators.refresh(local.driver, due)
-                request.address = pick(addresses, follow, request.address or local.gatherer.address)
+                preferred = request.address or (gatherer.address if gatherer else None)
+                request.address = pick(addresses, follow, preferred)
                 wait = self._schedule(request, request.address, addresses, patience, due, timed_out)
-                return await self._attempt(local, gather, request.address, request, wait, receive)
+                return await self._attempt(gather or local.driver, request.address, request, wait, receive)
             except Alone:
-                gather = False
+                gather = None
                 continue
             except PairDBError as raised:
                 error = raised
@@ -255,11 +259,11 @@ class Session:
         return wait
 
     async def _attempt(
-        self, local: Local, gather: bool, address: Address, request: Request, wait: Wait | None, receive: Receive[T]
+        self, sender: Gatherer | Driver, address: Address, request: Request, wait: Wait | None, receive: Receive[T]
     ) -> T:
         """Send a request, and learn from the result about the coordinator, the time and contention."""
         try:
-            response = await (local.gatherer if gather else local.driver).send(address, request)
+            response = await sender.send(address, request)
             address.has_responded = True
             if wait and not self.closed:
                 wait.observe()
