@@ -177,17 +177,27 @@ func (p *put) judge(found *coord.State, undone *coord.UndonePeriods, now time.Ti
 	case coord.FateUnknown:
 		return nil, errMustAsk
 	}
-	ballot := p.version.Ballot()
-	if undone.Covers(time.Unix(0, ballot.Timestamp), now) {
-		return nil, coord.ErrUndone // The response would acknowledge a write that is gone.
+	done := &outcome{duplicate: !p.sent}
+	done.change = p.change()
+	if p.isUndone(done, undone, now) {
+		return nil, coord.ErrUndone
 	}
 
-	done := &outcome{duplicate: !p.sent}
-	done.change = (&coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}).Change()
 	if found.Change == done.change {
 		done.clock = found.Clock // Nothing keeps the vector clock of a version that was replaced.
 	}
 	return done, nil
+}
+
+// change returns the id of the named version.
+func (p *put) change() coord.ChangeID {
+	ballot := p.version.Ballot()
+	return (&coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}).Change()
+}
+
+// isUndone reports whether an outcome would acknowledge the named version, although an undo may have taken that back.
+func (p *put) isUndone(o *outcome, undone *coord.UndonePeriods, now time.Time) bool {
+	return o.change == p.change() && undone.Covers(time.Unix(0, p.version.Timestamp), now)
 }
 
 // ask learns from a majority whether it has admitted the version. The key has a higher plain write, so the promises of

@@ -100,6 +100,11 @@ func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 	}
 
 	o := done.Response.(*outcome)
+	// A retry may have stored the receipt long after the version, and so after the period that an undo takes back.
+	if done.Duplicate && w.put != nil && w.put.isUndone(o, &tenant.Undone, x.Cluster.Clock.Wall()) {
+		return result, coord.Failed(coord.NotApplied, coord.ErrUndone)
+	}
+
 	// The write has succeeded, so its version may take only half of the remaining time.
 	patience := time.Now().Add(time.Until(deadline) / 2)
 	switch {

@@ -197,12 +197,14 @@ var namedScenarios = []scenario{
 	}},
 	{withStamps + "a retry is refused after an undo", nil, func(w *world) {
 		put := w.newPut()
-		written := w.a.mustSend(put).Change.Timestamp
-		undone := coord.StateChange{Undone: &coord.UndonePeriod{From: written, To: written}}
-		_, err := w.b.Engine().Tenants.SetTenant(w.Context(), cluster.Tenant, coord.SettingsChange{StateChange: undone})
-		w.Must(err)
-		_, err = w.b.send(put)
-		w.expectFailure("the retry", err, coord.ErrUndone, coord.NotApplied)
+		w.expectUndone(put, w.a.mustSend(put))
+	}},
+	{withStamps + "a retry is refused after an undo, also if a later attempt has left a receipt", nil, func(w *world) {
+		put := w.newPut()
+		first := w.a.mustSend(put)
+		w.replace()
+		w.expectRetry(put, first, "later")
+		w.expectUndone(put, first)
 	}},
 	{withStamps + "an old stamp shortens no life, and backdates no version", nil, func(w *world) {
 		for age, ttl := range map[coord.Stamp]time.Duration{500: time.Second, 3000: 0} {
@@ -465,6 +467,16 @@ func (w *world) expectRetry(put coord.WriteRequest, first coord.WriteResult, val
 	expect(w, "the version of the retry", retry.Change, first.Change)
 	w.expectValues(values{"k": value})
 	return retry
+}
+
+// expectUndone checks the retry of a put after an undo of just the moment of its version.
+func (w *world) expectUndone(put coord.WriteRequest, first coord.WriteResult) {
+	written := first.Change.Timestamp
+	undone := coord.StateChange{Undone: &coord.UndonePeriod{From: written, To: written}}
+	_, err := w.b.Engine().Tenants.SetTenant(w.Context(), cluster.Tenant, coord.SettingsChange{StateChange: undone})
+	w.Must(err)
+	_, err = w.b.send(put)
+	w.expectFailure("the retry", err, coord.ErrUndone, coord.NotApplied)
 }
 
 // expectForgotten checks the retry of a put that a plain write has replaced, after an event that ends its memory.
