@@ -134,7 +134,7 @@ type TransactResult struct {
 type StepResult struct {
 	Absent bool
 	Value  []byte
-	// Omitted means that Value exceeded the response's limit: 4 MiB, or 64 KiB with an idempotency key.
+	// Omitted means that Value exceeded the response's limit: 4 MiB, or 64 KiB if the result is a Duplicate.
 	Omitted   bool
 	Version   string    // Version is empty if the transaction changed the key or the range before this read.
 	ExpiresAt time.Time // ExpiresAt is zero if the value never expires.

@@ -1968,7 +1968,7 @@ type StepResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Absent        bool                   `protobuf:"varint,1,opt,name=absent,proto3" json:"absent,omitempty"`                                                                       // of a read
 	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`                                                                          // of a read; of an increment, the number as text
-	ValueOmitted  bool                   `protobuf:"varint,3,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"`                                       // the response is full: 4 MiB, or 64 KiB of values with an idempotency key
+	ValueOmitted  bool                   `protobuf:"varint,3,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"`                                       // the response is full: 4 MiB, or 64 KiB of values in a duplicate
 	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`                                                                      // of a read; empty if an earlier step has changed the key or the range
 	ExpiresAtMs   int64                  `protobuf:"varint,5,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`                                        // Unix milliseconds; 0: never
 	Type          string                 `protobuf:"bytes,6,opt,name=type,proto3" json:"type,omitempty"`                                                                            // as in ReadKeyValueResponse

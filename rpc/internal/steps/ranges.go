@@ -84,7 +84,7 @@ func (p *Program) compileRangeStep(m *pb.Step) (step, error) {
 // shareValueBytes makes the ranges fetch no more values than the response can take, or the engine can hold.
 func (p *Program) shareValueBytes() {
 	for _, r := range p.withValues {
-		r.ValueBytes = min(p.valueBytes, coord.MaxCollectedBytes/2/len(p.withValues))
+		r.ValueBytes = min(ResponseBytes, coord.MaxCollectedBytes/2/len(p.withValues))
 	}
 }
 

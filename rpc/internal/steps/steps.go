@@ -72,7 +72,7 @@ func (p *Program) Response() *pb.TransactResponse {
 	response := p.Result.Response.(*pb.TransactResponse)
 	response.IsDuplicate = p.Result.Duplicate
 	response.Follow = p.Follow
-	addUnremembered(p.returned, ResponseBytes-envelopeBytes-response.SizeVT())
+	addUnremembered(p.values, ResponseBytes-envelopeBytes-response.SizeVT())
 	return response
 }
 
@@ -83,10 +83,10 @@ type Program struct {
 	compare         []comparison
 	then, otherwise []step
 	withValues      []*coord.RangeAccess
-	// These fields limit the size of the response, and of the values in it.
+	// These fields limit the size of the response that a retry gets, and of the values in it.
 	responseBytes, valueBytes int
-	// returned has the patched values that the last run returns.
-	returned []pendingValue
+	// values are those that the last run has read, if a receipt limits them.
+	values []pendingValue
 }
 
 type (
@@ -101,14 +101,13 @@ type execution struct {
 	keys     *coord.Draft
 	listed   int            // listed counts the entries in the response.
 	values   []pendingValue // values get the room that the rest of the response leaves.
-	returned []pendingValue // returned are those among values that a patch returns.
 	sumBytes int
 	err      error // err is the first limit that was exceeded.
 }
 
 // run implements coord.TransactionFunc.
 func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
-	p.returned = nil
+	p.values = nil
 	x := &execution{view: view, keys: coord.NewDraft(view, &p.Budget)}
 	response := &pb.TransactResponse{Success: true, Matched: true}
 	steps := p.then
@@ -134,7 +133,9 @@ func (p *Program) run(view coord.ReadView) (map[string]coord.Mutation, any, erro
 	if err := addValues(view, x.values, changes, min(p.valueBytes, p.responseBytes-size)); err != nil {
 		return nil, nil, err
 	}
-	p.returned = x.returned
+	if p.valueBytes < ResponseBytes {
+		p.values = x.values
+	}
 	return changes, response, nil
 }
 
@@ -153,9 +154,7 @@ func (x *execution) read(key string, result *pb.StepResult) {
 func (x *execution) returnPatched(key string, result *pb.StepResult) {
 	patched := &coord.Entry{Key: key, State: x.keys.Get(key)}
 	result.ExpiresAtMs = entry.Milliseconds(patched.Expires)
-	value := pendingValue{patched, &result.Value, &result.ValueOmitted}
-	x.values = append(x.values, value)
-	x.returned = append(x.returned, value)
+	x.values = append(x.values, pendingValue{patched, &result.Value, &result.ValueOmitted})
 }
 
 func (x *execution) update(key string, update coord.UpdateFunc, result *pb.StepResult) error {

@@ -51,7 +51,7 @@ func addValues(view coord.ReadView, values []pendingValue, changes map[string]co
 // addUnremembered puts the omitted values that fit into room bytes into a response, once its receipt is stored.
 // Only a retry lacks them then.
 func addUnremembered(values []pendingValue, room int) {
-	space := valueSpace{left: room}
+	space := valueSpace{left: room, tooLarge: map[string]bool{}}
 	for _, v := range values {
 		if *v.omitted {
 			space.add(v)

@@ -152,13 +152,19 @@ func TestFullResponsesOmitValues(t *testing.T) {
 		req.IdempotencyKey = "once"
 		for i := range 2 {
 			r := commit(t, c, req)
-			if !r.Results[0].Omitted || string(r.Results[2].Value) != "v" || r.Duplicate != (i > 0) {
+			if r.Results[0].Omitted != r.Duplicate || string(r.Results[2].Value) != "v" || r.Duplicate != (i > 0) {
 				t.Errorf("omitted: %v, duplicate: %v", r.Results[0].Omitted, r.Duplicate)
 			}
 		}
 		req.Then = req.Then[1:]
 		if _, err := c.Commit(t.Context(), req); !errors.Is(err, client.ErrIdempotencyKeyConflict) {
 			t.Errorf("other steps with the same idempotency key: %v", err)
+		}
+
+		read := client.Step{Kind: client.StepReadRange, Range: client.Range{Prefix: "large"}, Values: true}
+		req = client.TransactRequest{IdempotencyKey: "range", Then: []client.Step{read, writeStep("k", "v")}}
+		if found := commit(t, c, req).Results[0].Entries[0]; len(found.Value) != 3<<20 {
+			t.Errorf("a range has given %d bytes, omitted %t", len(found.Value), found.Omitted)
 		}
 	})
 }

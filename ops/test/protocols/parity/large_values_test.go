@@ -89,8 +89,8 @@ func TestRemovedValueIsReturnedFirstAndAgainInAReplay(t *testing.T) {
 			settings := response.Results[0]
 			first := response.Results[1]
 			second := response.Results[2]
-			if !settings.ValueOmitted || string(first.Value) != job || !second.ValueOmitted {
-				s.t.Errorf("got values of %d, %d and %d bytes, want only the second",
+			if settings.ValueOmitted != duplicate || string(first.Value) != job || second.ValueOmitted != duplicate {
+				s.t.Errorf("got values of %d, %d and %d bytes, want only the second in a duplicate",
 					len(settings.Value), len(first.Value), len(second.Value))
 			}
 			if response.IsDuplicate != duplicate {

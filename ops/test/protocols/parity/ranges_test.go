@@ -96,6 +96,8 @@ func TestRangesInTransactions(t *testing.T) {
 				{"'then': [{LIST {'reverse': true, 'limit': 2}, 'include_values': true}]", "",
 					"true e=LLL d/3=old deleted=0 last=d/3 version=true"},
 				{"'then': [{PUT 'c'}, {LIST {'start': 'd/3'}, 'include_values': true}]", "small receipt",
+					"true d/3=old e=LLL deleted=0 last=e version=true"},
+				{"'then': [{PUT 'c'}, {LIST {'start': 'd/3'}, 'include_values': true}]", "small receipt",
 					"true d/3=old e=? deleted=0 last=e version=true"},
 				{"'then': [{CLEAR {'prefix': 'd/', 'limit': 1}}]", "twice", "true deleted=1 last=d/0 version=true"},
 				{"'then': [{CLEAR {'prefix': 'd/', 'limit': 1}}]", "twice", "true deleted=1 last=d/0 version=true"},

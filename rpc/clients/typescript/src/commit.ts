@@ -74,7 +74,7 @@ export interface StepResult {
    */
   entry: Entry | undefined;
   /**
-   * The key has a value, but the response had no room for it: 4 MiB, or 64 KiB if the transaction writes.
+   * The key has a value, but the response had no room for it: 4 MiB, or 64 KiB in a duplicate.
    * `entry` then has the version, and using its value throws a RangeError.
    * A transaction fails with `INVALID_REQUEST` instead of omitting a value that it deletes or overwrites.
    */

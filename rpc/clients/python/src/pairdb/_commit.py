@@ -222,7 +222,7 @@ class CommitResult:
     matched: bool
     """Whether all comparisons held, so that `then` ran and not `otherwise`."""
     results: list[Entry | Any | None]  # With Any for RangeResult and sums, other code needs no isinstance.
-    """One result for each step that ran. Values beyond 4 MiB in all, or 64 KiB if a step writes, are left out.
+    """One result for each step that ran. Values beyond 4 MiB in all, or 64 KiB in a duplicate, are left out.
 
     `commit` raises InvalidRequest instead of leaving out a value that the transaction deletes or overwrites.
     """
