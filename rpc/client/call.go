@@ -45,6 +45,7 @@ type call struct {
 	home        uint32            // A home other than 0 selects the connection of the first attempt.
 	overflows   bool              // overflows is set for a watch that uses conn.overflow.
 	refused     bool              // refused is set once a coordinator has refused the token of an attempt.
+	asksTime    bool              // asksTime is set for a read that wants only the time of its response.
 	sentOn      *pipeline         // sentOn is the stream of the current attempt, or nil while queued.
 
 	advice  advice

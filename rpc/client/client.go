@@ -287,7 +287,7 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 	commit, transaction := call.unary.(transactional)
 	if call.mutates() && (call.unary == nil || transaction) && c.opts.addsKey(ctx, call) {
 		call.idempotencyKey = newIdempotencyKey()
-		call.stampMs = c.clock.stamp(call)
+		call.stampMs = c.stamp(ctx, call)
 		if transaction && call.stampMs == 0 {
 			call.idempotencyKey += commit.receiptTag()
 		}
@@ -373,8 +373,7 @@ func (c *Client) attempt(ctx context.Context, call *call, first uint32, retries 
 	c.affinity.remember(call.tenant, keys, call.advice.follow)
 	c.router.observe(call, err)
 	if c.opts.IdempotentWrites != false && c.clock.observe(call, err) {
-		// The response to any read has the time. The read ends when the client is closed.
-		go c.Read(c.ctx, ReadRequest{Tenant: call.tenant, Key: probeKey, Level: One})
+		c.askTime(call)
 	}
 	return err
 }

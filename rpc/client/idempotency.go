@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/ring"
+	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 const (
@@ -85,24 +86,74 @@ type clusterClock struct {
 	readAtWall  time.Time // readAtWall is readAt without the monotonic clock.
 	refreshAt   time.Time
 	pausedUntil time.Time
+	asking      chan struct{} // asking is closed when the latest request for the time has ended.
 }
 
-// stamp returns the stamp of a call that has just begun, or 0 if the call needs an ordinary key.
-func (k *clusterClock) stamp(c *call) int64 {
-	if c.level == One || c.due.Sub(c.began) > maxStampedTimeout {
+// stamp returns the stamp of a write that has just begun, or 0 if the write needs an ordinary key.
+//
+// A client that has no reading asks for one first. That is cheaper than a record, which would also stay for a day, and
+// need the idempotency store.
+func (c *Client) stamp(ctx context.Context, write *call) int64 {
+	if write.level == One || write.due.Sub(write.began) > maxStampedTimeout {
 		return 0
 	}
+	if stamp := c.clock.stamp(write.began); stamp != 0 {
+		return stamp
+	}
+	asked := c.askTime(write)
+	if asked == nil {
+		return 0
+	}
+
+	// Most of the time is left to the write, in case the coordinator that is asked stays silent.
+	ctx, cancel := context.WithTimeout(ctx, min(write.due.Sub(write.began)/4, maxReadingDelay))
+	defer cancel()
+	select {
+	case <-asked:
+	case <-ctx.Done():
+	}
+	write.began = time.Now()
+	return c.clock.stamp(write.began)
+}
+
+// askTime asks for the time, unless the client has done so lately. The channel is closed when the latest such request
+// has ended, and is nil if there was none.
+func (c *Client) askTime(write *call) <-chan struct{} {
+	k := &c.clock
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	elapsed := c.began.Sub(k.readAt)
-	drift := c.began.Sub(k.readAtWall) - elapsed
-	if k.readingMs == 0 || elapsed > readingLife || drift.Abs() > maxDrift || c.began.Before(k.pausedUntil) {
+	if now := time.Now(); now.After(k.refreshAt) {
+		k.refreshAt = now.Add(refreshInterval)
+		k.asking = make(chan struct{})
+		go c.readTime(probe{write.tenant, write.key}.neighbour(), k.asking)
+	}
+	return k.asking
+}
+
+// readTime reads an unused key for the time in the response, and then closes ended.
+func (c *Client) readTime(unused probe, ended chan<- struct{}) {
+	defer close(ended)
+	ctx, cancel := context.WithTimeout(c.ctx, maxReadingDelay)
+	defer cancel()
+	call := c.take(coordinatorpb.PipelineOperation_KIND_READ, unused.tenant, unused.key, One)
+	defer c.release(call)
+	call.asksTime = true
+	_ = c.do(ctx, call) // A refusal has the time too.
+}
+
+// stamp returns the cluster's time at a moment of the client's clock, or 0 if it is unknown or no stamps are wanted.
+func (k *clusterClock) stamp(now time.Time) int64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	elapsed := now.Sub(k.readAt)
+	drift := now.Sub(k.readAtWall) - elapsed
+	if k.readingMs == 0 || elapsed > readingLife || drift.Abs() > maxDrift || now.Before(k.pausedUntil) {
 		return 0
 	}
 	return k.readingMs + elapsed.Milliseconds()
 }
 
-// observe learns from an attempt that has just ended. It reports whether the caller should ask for the time.
+// observe learns from an attempt that has just ended. It reports whether the reading is due for a refresh.
 func (k *clusterClock) observe(c *call, err *Error) (refresh bool) {
 	now := time.Now()
 	wall := now.Round(0)
@@ -112,14 +163,13 @@ func (k *clusterClock) observe(c *call, err *Error) (refresh bool) {
 	case err != nil && err.lateStamp:
 		k.pausedUntil = now.Add(latePause)
 	case !c.advice.timed:
-		// A failure counts too, because a stamp avoids a full allowance of records, and a store that is down.
-		refresh = c.idempotencyKey != "" && (err == nil || err.Reason != "") && now.After(k.refreshAt)
+		refresh = c.stampMs != 0 && now.After(k.refreshAt)
 	case c.advice.timeMs == 0 || max(now.Sub(c.began), wall.Sub(c.began)) <= maxReadingDelay:
 		k.readingMs = c.advice.timeMs
 		k.readAt = now
 		k.readAtWall = wall
 	}
-	if refresh || c.advice.timed {
+	if c.advice.timed {
 		k.refreshAt = now.Add(refreshInterval)
 	}
 	return refresh

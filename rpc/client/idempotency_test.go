@@ -38,7 +38,7 @@ func TestStamps(t *testing.T) {
 			k = new(clusterClock)
 			read(7, 0)
 			c.after()
-			if got := k.stamp(&call{began: time.Now(), due: time.Now().Add(20 * time.Second)}); got != c.want {
+			if got := k.stamp(time.Now()); got != c.want {
 				t.Errorf("after %s, the stamp is %d, want %d", name, got, c.want)
 			}
 		})

@@ -25,9 +25,8 @@ type Options struct {
 	// retry is safe when the outcome is unknown. If it is left out, it is true, except for writes at level One, which
 	// must not need a quorum for a record. WithoutIdempotency exempts single calls.
 	//
-	// The storage nodes keep such a key for about 100 s. It lasts as long as an explicit key before the client's first
-	// response, at level One, with more than 20 s until the deadline, and while the coordinators do not offer their
-	// time.
+	// The storage nodes keep such a key for about 100 s. It is stored like an explicit key at level One, with more
+	// than 20 s until the deadline, and while the coordinators do not offer their time.
 	IdempotentWrites Optional[bool]
 	// MaxBytes limits the memory of the operations in flight on one connection (default 8 MiB). Each operation
 	// counts as its key, its value and 4 KiB. Further operations wait. Listings and transactions do not count.

@@ -26,6 +26,10 @@ func (s *refusing) Pipeline(stream grpc.BidiStreamingServer[pb.PipelineRequest, 
 		var m *pb.PipelineRequest
 		m, err = stream.Recv()
 		for _, op := range m.GetOperations() {
+			if op.Kind == pb.PipelineOperation_KIND_READ { // The client asks for the time.
+				err = stream.Send(&pb.PipelineResponse{Answers: []*pb.PipelineAnswer{{Id: op.Id}}})
+				continue
+			}
 			err = stream.Send(&pb.PipelineResponse{Answers: []*pb.PipelineAnswer{{Id: op.Id, Status: next}}})
 			next = &pb.OperationStatus{Code: int32(codes.AlreadyExists), Reason: "NOT_UNIQUE", Outcome: "not_applied"}
 		}

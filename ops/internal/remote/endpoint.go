@@ -62,7 +62,7 @@ func (e *Endpoint) Dial() (*Conn, error) {
 func (e *Endpoint) Client(opts client.Options) (*client.Client, error) {
 	opts.Timeout = e.Timeout
 	opts.Connections = 1
-	opts.IdempotentWrites = false // A command begins without the cluster's time, so its key would need a record.
+	opts.IdempotentWrites = false // Commands repeat writes by their own rules.
 	opts.DialOptions = append([]grpc.DialOption{grpc.WithUserAgent("coordinator-cli/" + e.Version)}, e.DialOptions...)
 	opts.CA = e.CA
 	opts.Cert = e.Cert

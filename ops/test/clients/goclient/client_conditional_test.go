@@ -163,7 +163,7 @@ func TestUpdateInDoubt(t *testing.T) {
 				}
 			}
 			address, _ := serve(t, e, "", nil)
-			c := dial(t, address, client.Options{})
+			c := dial(t, address, client.Options{IdempotentWrites: false})
 			ctx := testContext(t)
 			err := c.Update(ctx, "k", func(old []byte) ([]byte, error) { return append(old, '1'), nil })
 			var failed *client.Error

@@ -411,7 +411,7 @@ func (w *wide) records(m *machine) (keys []string) {
 func (w *wide) committer(through *machine, keys ...string) func() error {
 	all := w.machines
 	w.machines = []*machine{through}
-	c := w.client(client.Options{MaxAttempts: 1}, w.readAbsent)
+	c := w.client(client.Options{MaxAttempts: 1, IdempotentWrites: false}, w.readAbsent)
 	w.machines = all
 	return func() error { return commitOn(w.Context(), c, keys...) }
 }

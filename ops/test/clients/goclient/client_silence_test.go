@@ -608,7 +608,7 @@ func TestLaggingCoordinatorLeavesNoWriteInDoubt(t *testing.T) {
 func TestLongestKeyKeepsNoWriteWaiting(t *testing.T) {
 	t.Parallel()
 	withPair(t, func(t *testing.T, p *pair) {
-		c := p.client(client.Options{})
+		c := p.client(client.Options{IdempotentWrites: false})
 		key := strings.Repeat("k", coord.MaxKeyBytes)
 		p.Must(c.Put(t.Context(), key, nil))
 		p.cutOff(cluster.Silent)

@@ -93,7 +93,7 @@ func TestAutomaticKeysAreStamped(t *testing.T) {
 					}
 					time.Sleep(11 * time.Second)
 				}
-				expect("at first", "ordinary", nil)
+				expect("at first", "stamped", nil)
 				e.mu.Lock()
 				e.after = func(string) error {
 					e.after = nil
@@ -103,10 +103,10 @@ func TestAutomaticKeysAreStamped(t *testing.T) {
 				expect("with a retry", "stamped", nil)
 				e.behindMs.Store(int64(coord.MaxStamp))
 				expect("before a response without the time", "stamped", nil)
-				e.behindMs.Store(100_000)
 				expect("after a response without the time", "ordinary", nil)
-				e.behindMs.Store(0)
+				e.behindMs.Store(100_000)
 				expect("after a wrong time", "stamped", client.ErrOutcomeUnknown)
+				e.behindMs.Store(0)
 				expect("after a late stamp", "ordinary", nil)
 				expect("despite a new reading", "ordinary", nil)
 			})
@@ -114,16 +114,13 @@ func TestAutomaticKeysAreStamped(t *testing.T) {
 	}
 }
 
-func TestAFailedCallLeadsToAStamp(t *testing.T) {
+func TestFirstWritesShareOneRequestForTheTime(t *testing.T) {
 	t.Parallel()
 	withStamping(t, func(t *testing.T, p *pair, e *stamping) {
-		c := p.client(client.Options{IdempotentWrites: true})
-		_, err := c.Increment(t.Context(), client.IncrementRequest{Tenant: "in:valid", Key: "n", Delta: 1})
-		time.Sleep(time.Second)
-		e.kinds()
-		second := addTo(t.Context(), c, "n")
-		if kinds := e.kinds(); err == nil || second != nil || !slices.Equal(kinds, []string{"stamped"}) {
-			t.Errorf("after %v: got the keys %v and %v", err, kinds, second)
+		values := map[string][]byte{"a": nil, "b": nil, "c": nil}
+		err := p.client(client.Options{IdempotentWrites: true}).PutMany(t.Context(), values)
+		if kinds := e.kinds(); err != nil || !slices.Equal(kinds, []string{"stamped", "stamped", "stamped"}) {
+			t.Errorf("got the keys %v and %v", kinds, err)
 		}
 	})
 }
@@ -150,6 +147,16 @@ func TestCallsWithoutAStamp(t *testing.T) {
 			if kinds := e.kinds(); err != nil || !slices.Equal(kinds, []string{call.want}) {
 				t.Errorf("%s: got the keys %v and %v, want %s", name, kinds, err, call.want)
 			}
+		}
+	})
+}
+
+func TestLevelOneHasNoKeyByDefault(t *testing.T) {
+	t.Parallel()
+	withStamping(t, func(t *testing.T, p *pair, e *stamping) {
+		_, err := p.client(client.Options{}).Write(t.Context(), client.WriteRequest{Key: "k", Level: client.One})
+		if kinds := e.kinds(); err != nil || !slices.Equal(kinds, []string{"none"}) {
+			t.Errorf("got the keys %v and %v", kinds, err)
 		}
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	"github.com/pairdb/coordinator/rpc/grpcapi"
 )
@@ -142,9 +143,10 @@ func TestErrorsAndRetries(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
 	address, _ := serve(t, e, "", nil)
-	plain := dial(t, address, client.Options{MaxAttempts: 3})
+	plain := dial(t, address, client.Options{MaxAttempts: 3, IdempotentWrites: false})
 	keyed := dial(t, address, client.Options{MaxAttempts: 3, IdempotentWrites: true})
 	ctx := testContext(t)
+	must.Succeed(t, keyed.Put(ctx, "k", nil)) // The first write asks for the time.
 	quorum := fmt.Errorf("write: %w", coord.ErrNoQuorum)
 	for _, c := range []struct {
 		name              string
@@ -369,7 +371,7 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 	}
 	t.Run("canceled", func(t *testing.T) {
 		e, address := serveHeld(t)
-		c := dial(t, address, client.Options{})
+		c := dial(t, address, client.Options{IdempotentWrites: false})
 		ctx, cancel := context.WithCancel(context.Background())
 		put := make(chan error, 1)
 		go func() { put <- c.Put(ctx, "k", []byte("v")) }()
@@ -388,7 +390,7 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 	})
 	t.Run("room", func(t *testing.T) {
 		e, address := serveHeld(t)
-		c := dial(t, address, client.Options{Connections: 1, MaxBytes: 4 << 10})
+		c := dial(t, address, client.Options{Connections: 1, MaxBytes: 4 << 10, IdempotentWrites: false})
 		first := make(chan struct{})
 		ctx, cancel := context.WithCancel(context.Background())
 		go func() {
@@ -555,7 +557,7 @@ func TestAConnectionThatBreaks(t *testing.T) {
 			conns <- in
 		}
 	})
-	c := dial(t, proxy.Addr().String(), client.Options{Connections: 1})
+	c := dial(t, proxy.Addr().String(), client.Options{Connections: 1, IdempotentWrites: false})
 	put := make(chan error, 1)
 	go func() { put <- c.Put(context.Background(), "k", []byte("v")) }()
 	conn := <-conns

@@ -35,7 +35,7 @@ func TestTraceContext(t *testing.T) {
 		o.Gate = newFrontend(newEngine(t), entry.Options{Tracing: streamed}).Gate
 		o.Spans = alone
 	})
-	c := dial(t, address, client.Options{})
+	c := dial(t, address, client.Options{IdempotentWrites: false})
 	const want = "00-01000000000000000000000000000000-0200000000000000-01"
 	traced := trace.ContextWithSpanContext(testContext(t), trace.NewSpanContext(trace.SpanContextConfig{
 		TraceID: trace.TraceID{1}, SpanID: trace.SpanID{2}, TraceFlags: trace.FlagsSampled,

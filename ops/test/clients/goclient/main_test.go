@@ -155,10 +155,8 @@ func start(e served, address string, change func(*grpcapi.Options)) (at string, 
 	}), nil
 }
 
-// dial returns a client whose writes have no automatic idempotency key, unless opts asks for one.
 func dial(tb testing.TB, address string, opts client.Options) *client.Client {
 	tb.Helper()
-	opts.IdempotentWrites = opts.IdempotentWrites == true
 	c, err := client.Dial(address, opts)
 	if err != nil {
 		tb.Fatal(err)
