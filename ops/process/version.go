@@ -3,7 +3,7 @@ package process
 import "runtime/debug"
 
 // version is the number of the release. `make release` reads this line, and the chart and the clients repeat it.
-const version = "0.7.0"
+const version = "0.8.0"
 
 // Version returns the number of the release.
 func Version() string { return version }
