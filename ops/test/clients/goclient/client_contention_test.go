@@ -106,10 +106,20 @@ func (l latency) HandleRPC(_ context.Context, event stats.RPCStats) {
 }
 
 func TestContentionLeavesNoDoubt(t *testing.T) {
+	t.Parallel()
+	for name, options := range map[string]client.Options{
+		"by default":             {},
+		"without automatic keys": {IdempotentWrites: false},
+	} {
+		t.Run(name, func(t *testing.T) { contentionLeavesNoDoubt(t, options) })
+	}
+}
+
+func contentionLeavesNoDoubt(t *testing.T, options client.Options) {
 	withEachAdder(t, func(t *testing.T, e *engine, c *client.Client, add adder) {
 		var all sync.WaitGroup
 		var succeeded, failed atomic.Int64
-		clients := []*client.Client{c, inMemory(t, e)}
+		clients := []*client.Client{inMemoryWith(t, e, options), inMemoryWith(t, e, options)}
 		for i := range 200 {
 			all.Go(func() {
 				for range 2 {

@@ -34,6 +34,11 @@ func (e *watched) Watch(
 
 // inMemory returns a client of e without sockets, for synctest.
 func inMemory(t *testing.T, e served, options ...grpc.DialOption) *client.Client {
+	return inMemoryWith(t, e, client.Options{IdempotentWrites: false}, options...)
+}
+
+// inMemoryWith is inMemory with the client's own options.
+func inMemoryWith(t *testing.T, e served, own client.Options, options ...grpc.DialOption) *client.Client {
 	server := newFrontend(e, entry.Options{}).Serve()
 	options = append(options, server.DialOptions()...)
 	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -41,7 +46,7 @@ func inMemory(t *testing.T, e served, options ...grpc.DialOption) *client.Client
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := client.New([]*grpc.ClientConn{conn}, client.Options{IdempotentWrites: false})
+	c, err := client.New([]*grpc.ClientConn{conn}, own)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func newEngine(tb testing.TB) *engine {
 // inVirtualTime runs a test with a cluster of its own, and a client of it.
 func inVirtualTime(t *testing.T, test func(*testing.T, *engine, *client.Client)) {
 	cluster.InVirtualTime(t, func(t *testing.T) {
-		c := cluster.New(t, cluster.Config{Latency: 100 * time.Microsecond})
+		c := cluster.New(t, cluster.Config{Latency: 100 * time.Microsecond, Stamps: true})
 		e := &engine{Coordinator: c.AddCoordinator(nil).Engine(), tenant: cluster.Tenant}
 		c.Bootstrap()
 		test(t, e, inMemory(t, e))
