@@ -71,7 +71,9 @@ func (h *horizon) load(db *pebble.DB, _ *writer) error {
 func (h *horizon) save(w *writer) { w.PutNumber(layout.HorizonKey, uint64(h.current.Load())) }
 
 func (h *horizon) raise(cs *criticalSection, to int64) error {
-	to = max(to, h.current.Load()) // Another call may have raised the horizon further meanwhile.
+	if to <= h.current.Load() {
+		return nil // Another call has raised the horizon while this one waited in the queue.
+	}
 	return cs.commit(removal, func(w *writer) error {
 		w.PutNumber(layout.HorizonKey, uint64(to))
 		w.whenDurable(func() { h.current.Store(to) })

@@ -106,7 +106,9 @@ func (k *Collector) pass(ctx context.Context, v *cluster.View) {
 	// The median keeps one wrong clock from raising the horizons so far that the nodes reject current stamps.
 	var raise int64
 	if median, known := k.cluster.Clock.MedianWall(); known && k.found {
-		raise = median.UnixNano()
+		// All coordinators ask for the same horizons, so that a node needs one commit for a raise and one for the
+		// drops. A commit for each coordinator would hold up the writes on a slow disk.
+		raise = median.Truncate(passEvery).UnixNano()
 	}
 
 	// The nodes drop only up to the previous pass's horizon. Whether a majority stores the new one is known only once

@@ -17,7 +17,7 @@ import (
 const withStamps = "stamps: "
 
 // dropTime is how long after a request no node may have its stamped key.
-const dropTime = 105 * time.Second
+const dropTime = 110 * time.Second
 
 var stampScenarios = []scenario{
 	{withStamps + "a retry needs no other store, and outlasts the TTL", finds(mutant.AgeEnds), func(w *world) {
