@@ -174,6 +174,10 @@ func (d *promiseDisk) Cover(key *coord.Position, cover acceptor.Cover) {
 func (n *Node) openPromises(
 	ctx context.Context, h coord.Header, req coord.PromisesRequest,
 ) (coord.OpenPromises, error) {
+	// On a slow disk, the releases that arrive from now on wait behind this request for long. If that time counted,
+	// finished rounds would look dead, and their recoveries would take the keys away from writers on all replicas.
+	arrived := n.clock.now()
+
 	var open coord.OpenPromises
 	list := func(cs *criticalSection) error {
 		if err := n.recheck(h); err != nil {
@@ -181,7 +185,7 @@ func (n *Node) openPromises(
 		}
 		now := cs.tick().Clock
 		n.multiKey.RefuseUntil(now + min(req.RefuseFor, coord.MaxHoldTime))
-		open = n.multiKey.Open(now)
+		open = n.multiKey.Open(arrived)
 		return nil
 	}
 	if err := n.tasks.run(ctx, h.Epoch, list); err != nil {

@@ -205,7 +205,11 @@ func (out *replicaCall) reply(now protocol.Instant) {
 	if call.Err == nil {
 		o.spendFetch(&call.Held)
 	}
-	if call.Err != nil || call.Promise == coord.PromiseOverdue {
+
+	// A read on a stalled disk overtakes the release of a finished round. The recovery of that round would only take
+	// the key away from writers on the other replicas. If the promise is really left over, the sweep finds it.
+	reportsOverdue := call.Promise == coord.PromiseOverdue && !o.route.straggles(o.machine.Plan(), out.peer, now)
+	if call.Err != nil || reportsOverdue {
 		o.recoverIfOverdue(call)
 	}
 
@@ -263,7 +267,11 @@ func (o *operation) wake() {
 		cluster.Revisit(o.route.peers, plan.Targets, o.route.clocks[:])
 	}
 
+	// A disk may have stalled since the operation began. Each further round would otherwise wait for it again, and
+	// meanwhile hold up its rivals with the promises of the other replicas.
 	now := o.x.cluster.Clock.Now()
+	o.route.noteStalled(o.machine.Plan(), now)
+
 	o.step(func() { o.machine.Wake(now, &o.fx) })
 	if now >= o.callerDeadline && !o.responded() {
 		o.expire() // Only the caller leaves. A write that may have had an effect continues.

@@ -45,15 +45,27 @@ func (r *route) place(plan *protocol.ReplicaPlan, v *cluster.View, rf int, kind 
 	targets := r.targetsBuf[:len(r.peers)]
 	for i, peer := range r.peers {
 		targets[i] = protocol.Target{Node: peer.Node.ID, Down: down[i], Lag: peer.Repairs.Waited()}
-		targets[i].Stalled = peer.Straggles(now, r.level, trips.Durable)
 		r.clocks[i] = peer.NodeClock()
 	}
 	plan.Place(v.Topology.Epoch, rf, targets, p.Sets(r.peers), trips)
+	r.noteStalled(plan, now)
 
 	// r.calls gets room for one call to each replica in each of a read's three phases.
 	if size := 3 * len(r.peers); cap(r.calls) < size {
 		r.calls = make([]replicaCall, 0, size)
 	}
+}
+
+// noteStalled marks the plan's replicas that straggle now.
+func (r *route) noteStalled(plan *protocol.ReplicaPlan, now protocol.Instant) {
+	for i, peer := range r.peers {
+		plan.Targets[i].Stalled = r.straggles(plan, peer, now)
+	}
+}
+
+// straggles reports whether the disk of a replica is much slower than the plan expects.
+func (r *route) straggles(plan *protocol.ReplicaPlan, peer *cluster.Peer, now protocol.Instant) bool {
+	return peer.Straggles(now, r.level, plan.DurableTrip())
 }
 
 // restart prepares the operation's restart with a newer ring. Calls in flight keep their memory.

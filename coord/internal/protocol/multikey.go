@@ -41,6 +41,10 @@ type MultiKey struct {
 	err    error
 }
 
+// slowPromiseTrips is for how many expected round trips a transaction waits for promises while the disks are slow.
+// A call may also wait for the commits of a node's background work.
+const slowPromiseTrips = 4
+
 // Placer tells a MultiKey about the ring of its ReplicaPlan.
 type Placer interface {
 	// SharesReplicas reports whether a token has exactly the plan's replicas, their number is odd, and no migration is
@@ -124,8 +128,18 @@ func (m *MultiKey) Start(now Instant, fx *Effects) {
 	}
 
 	m.resumeAt = now.Add(m.roundTrip)
-	m.round.timesOut = now.Add(min(m.hold, time.Duration(m.deadline-now)/4)) // Most of the time is left for locks.
+	m.round.timesOut = now.Add(m.promiseWait(now))
 	m.askForPromises(fx)
+}
+
+// promiseWait returns how long a transaction waits for its promises, before it takes locks instead.
+func (m *MultiKey) promiseWait(now Instant) time.Duration {
+	wait := time.Duration(m.deadline-now) / 4 // Most of the time is left for locks.
+	if disksAreSlow := m.durableTrip > m.hedgeAfter; disksAreSlow {
+		// Locks would wait for the same disks, and several times as often.
+		wait = max(wait, slowPromiseTrips*m.roundTrip)
+	}
+	return min(wait, m.hold)
 }
 
 // longestHold limits the hold of a round without large values. With very slow disks, it must still cover the calls of

@@ -116,10 +116,12 @@ func (m *MultiKey) recoveryPrepareReply(i int, resp *Response, now Instant, fx *
 
 	prepares := &m.round.prepares
 	m.round.addPromise(i, resp)
+	// A wait for a stalled disk could make the recovery's own promises overdue, and so cause the next recovery.
+	awaited := prepares.outstanding() &^ prepares.stalled
 	switch verdict := prepares.tally.verdict(); {
 	case verdict == lost:
 		m.loseRecoveryRound(prepares, now, fx)
-	case verdict == won && prepares.outstanding() == 0:
+	case verdict == won && awaited == 0:
 		m.recoveryPromised(now, fx)
 	case verdict == won || prepares.contested():
 		m.resumeAt = min(m.resumeAt, now.Add(2*m.roundTrip)) // The remaining replicas are worth only a short wait.

@@ -14,6 +14,7 @@ type quorumCall struct {
 	tally       tally
 	asked       Set
 	unreachable Set // unreachable are the replicas that failed without being reached, and may be asked again.
+	stalled     Set // stalled are the replicas that were Target.Stalled when the phase began.
 	errs        [MaxTargets]error
 	expired     bool // expired is set after the deadline. Replicas without a response then count as failed.
 }
@@ -25,6 +26,9 @@ func (q *quorumCall) open(targets []Target, need quorums) {
 		if targets[i].Down != nil {
 			q.fail(i, targets[i].Down)
 			q.unreachable = q.unreachable.With(i)
+		}
+		if targets[i].Stalled {
+			q.stalled = q.stalled.With(i)
 		}
 	}
 }
@@ -172,6 +176,9 @@ func (q *quorumCall) askOneOf(candidates Set) (int, bool) {
 	left := q.unasked() & candidates
 	if left == 0 {
 		return 0, false
+	}
+	if prompt := left &^ q.stalled; prompt != 0 {
+		left = prompt // The order of preference is as old as the operation, and a disk may have stalled since.
 	}
 	i := left.first()
 	q.markAsked(i)

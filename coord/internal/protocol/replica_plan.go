@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/ring"
 )
 
-// Target is one replica of an operation's key. Targets are in order of preference.
+// Target is one replica of an operation's key. Targets are in order of preference, but a phase asks Stalled ones last.
 type Target struct {
 	Node string
 	Down error // Down is why the replica should not be asked, or nil.
@@ -66,6 +66,9 @@ func (p *ReplicaPlan) Place(epoch uint64, rf int, targets []Target, sets [2]Repl
 	p.outdated = false
 	p.retry.endPause() // The operation stops waiting for the former ring's unreachable replicas.
 }
+
+// DurableTrip returns the Trips.Durable of the last call of Place.
+func (p *ReplicaPlan) DurableTrip() time.Duration { return p.durableTrip }
 
 // Outdate records that a replica knows a newer ring. The operation asks nothing new until the caller has called Place
 // and Machine.Restart.

@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -366,4 +367,59 @@ func TestBackup_HasAllNodesBesideTransactions(t *testing.T) {
 			}
 		}
 	}}.run(t)
+}
+
+// The round's release would wait behind the request, and behind the commit of the promise.
+func TestPromises_WaitingForASlowDiskMakesNoneOverdue(t *testing.T) {
+	t.Parallel()
+	cluster.Run(t, quietly, func(c *cluster.Cluster) {
+		round := abandonRound(c)
+		n := c.Node("n1")
+		n.SlowDisk(4 * coord.MinPromiseHold)
+		var prepare sync.WaitGroup
+		defer prepare.Wait()
+		prepare.Go(func() { round.send(coord.CallPrepareKeys, coord.Version{}, []string{n.ID}) })
+		time.Sleep(coord.MinPromiseHold / 2)
+
+		open, err := coord.Ask(c.Context(), n.Store(), coord.Header{Epoch: c.Topology().Epoch}, coord.PromisesRequest{})
+		c.Must(err)
+		expect(c, "open promises", open.Count, 1)
+		expect(c, "overdue promises", len(open.Overdue), 0)
+	})
+}
+
+// timedRecoveries is a wrapper for Intercept that sends the times at which the calls of recoveries arrive.
+type timedRecoveries struct {
+	coord.Replica
+	arrivals chan<- time.Time
+}
+
+func (n timedRecoveries) Do(call *coord.Call) {
+	if call.Round != nil && call.Round.Recovers {
+		select {
+		case n.arrivals <- time.Now():
+		default:
+		}
+	}
+	n.Replica.Do(call)
+}
+
+// The recovery holds the keys on the healthy replicas from its prepare to its accept.
+func TestPromises_RecoveryDoesNotWaitForAStalledDisk(t *testing.T) {
+	t.Parallel()
+	config := quietly
+	config.Coordinators = 1
+	cluster.Run(t, config, func(c *cluster.Cluster) {
+		abandonRound(c, "n2", "n3")
+		arrivals := make(chan time.Time, 2)
+		c.Node("n2").Intercept(timedRecoveries{c.Node("n2").Store(), arrivals})
+		c.Node("n1").StallDisk()
+		defer c.Node("n1").ResumeDisk()
+		c.Put("other", "v") // The coordinator notices the stall by this write.
+
+		c.Until("the sweep recovers the round", func() bool { return len(arrivals) == 2 })
+		prepared := <-arrivals
+		accepted := <-arrivals
+		expect(c, "time between the phases", accepted.Sub(prepared), 2*config.Latency)
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -197,4 +198,88 @@ func hotKeysBesideStalledDisk(t *testing.T, p path) {
 			time.Sleep(moment)
 		}
 	})
+}
+
+// busyBank is a load of transfers among eight accounts, through three coordinators.
+type busyBank struct {
+	succeeded, contended, failed atomic.Int64 // failed counts the errors other than contention.
+}
+
+// run makes transfers for 200 round trips, and begins a fault meanwhile.
+func (b *busyBank) run(t *testing.T, config cluster.Config, fault func(*cluster.Cluster)) {
+	config.Seed = 1
+	config.Coordinators = 3
+	roundTrip := 2 * config.Latency
+	cluster.Run(t, config, func(c *cluster.Cluster) {
+		keys := c.Fill("account", 8, "1000000")
+		for i := range 18 {
+			transactions := c.Coordinators[i%len(c.Coordinators)].Engine().Transactions
+			c.Client(roundTrip, func() {
+				pair := c.Rand.Perm(len(keys))
+				req := cluster.Transfer(keys[pair[0]], keys[pair[1]], 1)
+				_, err := transactions.Transact(c.Context(), coord.Free{}, req)
+				b.count(err)
+			})
+		}
+		time.Sleep(20 * roundTrip)
+		fault(c)
+		time.Sleep(180 * roundTrip)
+		c.Stop()
+	})
+	t.Logf("%d transfers, %d contended, %d other errors", b.succeeded.Load(), b.contended.Load(), b.failed.Load())
+}
+
+func (b *busyBank) count(err error) {
+	switch {
+	case err == nil:
+		b.succeeded.Add(1)
+	case errors.Is(err, coord.ErrContention):
+		b.contended.Add(1)
+	default:
+		b.failed.Add(1)
+	}
+}
+
+// The write timeout has room for 125 round trips here.
+func TestTxn_HotKeysSurviveTheFaultsOfAMinority(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	for name, test := range map[string]struct {
+		replicas int
+		fault    func(*cluster.Cluster)
+	}{
+		"a node is down": {3, func(c *cluster.Cluster) { c.Node("n1").Crash() }},
+		"a node is rebuilt": {3, func(c *cluster.Cluster) {
+			c.Node("n1").LoseDisk()
+			c.Await(c.Add(c.Node("n1")))
+		}},
+		"two disks are slow": {5, func(c *cluster.Cluster) {
+			c.Node("n1").SlowDisk(failingSync)
+			c.Node("n2").SlowDisk(failingSync)
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var bank busyBank
+			config := cluster.Config{Nodes: test.replicas, ReplicationFactor: test.replicas}
+			config.Latency = 20 * time.Millisecond
+			bank.run(t, config, test.fault)
+			if bank.succeeded.Load() == 0 || bank.contended.Load() > 0 || bank.failed.Load() > 0 {
+				t.Error("not all transfers have succeeded")
+			}
+		})
+	}
+}
+
+// A turn with locks takes about seven round trips, so the turns of three coordinators do not fit into fifteen. That
+// needs no fault.
+func TestTxn_HotKeysFailIfTheTurnsOutlastTheWriteTimeout(t *testing.T) {
+	t.Parallel()
+	const latency = 20 * time.Millisecond
+	config := cluster.Config{Latency: latency, Options: func(o *engine.Options) { o.WriteTimeout = 30 * latency }}
+	var bank busyBank
+	bank.run(t, config, func(*cluster.Cluster) {})
+	if bank.succeeded.Load() == 0 || bank.contended.Load() == 0 {
+		t.Error("want both progress and contention")
+	}
 }
