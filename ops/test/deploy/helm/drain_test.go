@@ -1,6 +1,7 @@
 package helm
 
 import (
+	"context"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -52,19 +53,9 @@ func testDrain(n *namespace, shape string) {
 func (r *running) increments(driver *drivers.Driver) harness.Step {
 	call := func(request drivers.Request) drivers.Reply {
 		request.Tenant = "shop"
-		replies := make(chan drivers.Reply, 1)
-		driver.Send(request, func(reply drivers.Reply) (more bool) {
-			replies <- reply
-			return false
-		})
-		select {
-		case reply := <-replies:
-			return reply
-		case <-r.t.Context().Done():
-			return drivers.Reply{Error: "the test has ended"}
-		case <-time.After(patience):
-			return drivers.Reply{Error: "no reply"}
-		}
+		ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+		defer cancel()
+		return driver.Call(ctx, request)
 	}
 	service := r.network.service("db-coordinator:8080").Address
 	connect := drivers.Request{Op: "connect", Addresses: []string{service}, CA: r.admin.CA, TokenFile: r.tokenFile}

@@ -4,6 +4,7 @@ package drivers
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"fmt"
 	"os/exec"
@@ -35,6 +36,7 @@ import (
 //	get        Key                              Value and Version, which are empty for an absent key
 //	put        Key, Value, IdempotencyKey, If*  Version and Duplicate
 //	delete     Key
+//	query      Key, which is the prefix, Value  Values, the keys whose field "status" starts with Value
 //	transact   Steps, IdempotencyKey            Values, one for each step
 type Request struct {
 	ID        int      `json:"id"`
@@ -42,8 +44,8 @@ type Request struct {
 	Tenant    string   `json:"tenant"`
 	Key       string   `json:"key"`
 	Value     string   `json:"value"`
-	Addresses []string `json:"addresses"` // Each address is HOST:PORT.
-	CA        string   `json:"ca"`
+	Addresses []string `json:"addresses"`  // Each address is HOST:PORT.
+	CA        string   `json:"ca"`         // Without a CA, the clients for Python and TypeScript use no TLS and no token.
 	TokenFile string   `json:"token_file"` // The client's token function reads this file.
 	Millis    int64    `json:"millis"`
 
@@ -128,6 +130,21 @@ func (d *Driver) Send(r Request, receive func(Reply) (more bool)) {
 	d.waiting[d.lastID] = receive
 	if err := d.input.Encode(r); err != nil {
 		receive(Reply{Error: err.Error()})
+	}
+}
+
+// Call sends a request, and returns its first reply. If ctx ends before, the reply has that error.
+func (d *Driver) Call(ctx context.Context, r Request) Reply {
+	replies := make(chan Reply, 1)
+	d.Send(r, func(reply Reply) (more bool) {
+		replies <- reply
+		return false
+	})
+	select {
+	case reply := <-replies:
+		return reply
+	case <-ctx.Done():
+		return Reply{Error: "no reply: " + ctx.Err().Error()}
 	}
 }
 

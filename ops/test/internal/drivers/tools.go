@@ -21,11 +21,18 @@ func PythonCommand(t *testing.T, python, mode string) *exec.Cmd {
 
 // Bundle writes the TypeScript driver and its client into one file in dir, and returns the file's path.
 func Bundle(t *testing.T, dir string) string {
-	client := TypeScriptPackage(t)
+	return BundleWith(t, PackagePath(t, "typescript"), dir)
+}
+
+// BundleWith is like Bundle, with the client in another directory. That client may use this tree's npm packages.
+func BundleWith(t *testing.T, client, dir string) string {
+	modules := filepath.Join(TypeScriptPackage(t), "node_modules")
 	bundle := filepath.Join(dir, "driver.mjs")
-	must.Succeed(t, Run(exec.Command(filepath.Join(client, "node_modules/.bin/esbuild"), source(t, "driver.mjs"),
+	cmd := exec.Command(filepath.Join(modules, ".bin/esbuild"), source(t, "driver.mjs"),
 		"--bundle", "--platform=node", "--format=esm", "--target=node26", "--outfile="+bundle,
-		"--alias:pairdb="+filepath.Join(client, "src/index.ts"))))
+		"--alias:pairdb="+filepath.Join(client, "src/index.ts"))
+	cmd.Env = append(os.Environ(), "NODE_PATH="+modules)
+	must.Succeed(t, Run(cmd))
 	return bundle
 }
 

@@ -24,6 +24,7 @@ import (
 
 var (
 	oldProgram = flag.String("upgrade.old", "", "the old program; default: this tree's")
+	oldTree    = flag.String("upgrade.tree", thisTree, "the source tree whose clients the applications begin with")
 	successor  = flag.Bool("upgrade.next", false,
 		"upgrade to a successor of this tree with one more cluster version; implied without -upgrade.old")
 	operations = flag.Int64("upgrade.operations", 100_000, "the least number of operations")
@@ -40,7 +41,8 @@ const workers = 12
 // TestUpgrade replaces every process in a random order, goes back, replaces them again, and
 // finishes the upgrade. No operation fails, and the history is linearizable. At the end,
 // ordered listings have the keys that any mix of builds has stored, and a backup is one moment.
-// Queries by an index are right throughout.
+// Queries by an index are right throughout, and a unique index admits no duplicate, also while they are rebuilt.
+// Applications use the old clients until just before the finish.
 // A watch over all tenants outlasts the rollback, and misses nothing.
 func TestUpgrade(t *testing.T) {
 	from := *oldProgram
@@ -66,12 +68,17 @@ func TestUpgrade(t *testing.T) {
 	before := status(c).GetClusterVersion()
 	store(t, c.Endpoint)
 	storeDocuments(c.Endpoint)
+	storeUsers(c.Endpoint, from)
 	// Every retry must take effect once, whichever build has recorded the first attempt.
 	l := harness.NewLoad(t)
 	all := c.All().Client(client.Options{IdempotentWrites: true})
 	registers := slices.Repeat([]harness.Step{l.Registers(all, 500)}, 8)
-	others := []harness.Step{l.Increments(all), l.AutomaticIncrements(all), l.Transfers(all, 200), queries(t, all)}
+	emails := &contest{t: t, client: all}
+	others := []harness.Step{
+		l.Increments(all), l.AutomaticIncrements(all), l.Transfers(all, 200), queries(t, all), emails.compete,
+	}
 	l.Run(workers, 0, append(registers, others...)...)
+	applications := startApplications(c, l)
 	listed := &listing{t: t, client: all}
 	listed.add()
 	copied := &feed{t: t, client: all, written: map[string]bool{}}
@@ -105,6 +112,10 @@ func TestUpgrade(t *testing.T) {
 	if to != harness.Program() && target <= before {
 		t.Fatalf("the successor supports cluster version %d, and the cluster has %d", target, before)
 	}
+	for _, a := range applications {
+		a.upgrade()
+	}
+	l.Await(share, 10*time.Minute)
 	if target > before {
 		finishDespite(c)
 	}
@@ -112,8 +123,11 @@ func TestUpgrade(t *testing.T) {
 	if now := status(c).GetClusterVersion(); now != target {
 		t.Fatalf("the cluster has version %d, want %d", now, target)
 	}
+	awaitRebuild(c, l)
+	for _, a := range applications {
+		a.checkOldClient(before)
+	}
 	listed.check()
-	c.Coordinators[0].Run(strings.Fields(createUniqueIndex)...)
 	c.Coordinators[0].Run(strings.Fields(createElementsIndex)...)
 	checkAfterFinish(t, all)
 	roll("restarted", to, func(int) {
@@ -133,6 +147,7 @@ func TestUpgrade(t *testing.T) {
 	checkStored(t, all, true)
 	checkBackup(t, l, c.Coordinators[1])
 	l.Check(all)
+	emails.check(c.Endpoint)
 	if !t.Failed() {
 		t.Logf("%d operations, none failed; cluster version %d, then %d", l.Done.Load(), before, target)
 	}

@@ -24,19 +24,17 @@ import (
 
 const (
 	createIndex         = "index create -tenants * order/ status"
-	createUniqueIndex   = "index create -unique -tenants * user/ email"
 	createElementsIndex = "index create -tenants * cart/ items[].sku"
 )
 
 // storeDocuments writes the documents that no step of the load changes, and creates the index of the orders.
 func storeDocuments(through harness.Endpoint) {
 	for key, value := range map[string]string{
-		"order/0":  `{"status": "open"}`,
-		"order/1":  `{"status": "paid"}`,
-		"order/2":  `{"status": "open"}`,
-		"cart/0":   `{"items": [{"sku": "apple"}, {"sku": "pear"}]}`,
-		"cart/1":   `{"items": [{"sku": "apple"}]}`,
-		"user/ada": `{"email": "ada@example.com"}`,
+		"order/0": `{"status": "open"}`,
+		"order/1": `{"status": "paid"}`,
+		"order/2": `{"status": "open"}`,
+		"cart/0":  `{"items": [{"sku": "apple"}, {"sku": "pear"}]}`,
+		"cart/1":  `{"items": [{"sku": "apple"}]}`,
 	} {
 		through.Run("put", key, value)
 	}
@@ -99,12 +97,7 @@ func checkIndex(through harness.Endpoint) {
 	})
 }
 
-// checkAfterFinish checks the two indexes that have been created after the finish.
+// checkAfterFinish checks the index that has been created after the finish.
 func checkAfterFinish(t *testing.T, c *client.Client) {
 	must.Succeed(t, expectKeys(t, c, "cart/", client.Where{"items[].sku": "pear"}, "cart/0"))
-	err := c.Put(t.Context(), "user/eve", []byte(`{"email": "ada@example.com"}`))
-	if !errors.Is(err, client.ErrNotUnique) {
-		t.Errorf("a second user with the same email: got %v, want ErrNotUnique", err)
-	}
-	must.Succeed(t, c.Put(t.Context(), "user/eve", []byte(`{"email": "eve@example.com"}`)))
 }

@@ -25,9 +25,13 @@ func storedValue(i int) string { return fmt.Sprintf("%0100d", i) }
 
 // store loads the keys that no worker changes.
 func store(t *testing.T, through harness.Endpoint) {
+	load(t, through, *storedKeys, storedKey, storedValue)
+}
+
+func load(t *testing.T, through harness.Endpoint, keys int, key, value func(int) string) {
 	var lines bytes.Buffer
-	for i := range *storedKeys {
-		fmt.Fprintf(&lines, "{\"key\":%q,\"value\":%q}\n", storedKey(i), storedValue(i))
+	for i := range keys {
+		fmt.Fprintf(&lines, "{\"key\":%q,\"value\":%q}\n", key(i), value(i))
 	}
 	if _, stderr, code := through.Feed(&lines, "load", "-"); code != 0 {
 		t.Fatalf("load: exit code %d: %s", code, stderr)

@@ -86,16 +86,9 @@ type driven struct {
 // call returns a failure as a *client.Error. A client that hangs, or gives no reason, fails the test.
 func (d driven) call(req drivers.Request) (reply drivers.Reply, err error) {
 	req.Tenant = "default"
-	replies := make(chan drivers.Reply, 1)
-	d.driver.Send(req, func(reply drivers.Reply) bool {
-		replies <- reply
-		return false
-	})
-	select {
-	case reply = <-replies:
-	case <-time.After(time.Minute):
-		reply.Error = "no reply within a minute"
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	reply = d.driver.Call(ctx, req)
 	if reply.Error == "" {
 		return reply, nil
 	}

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { Client } from "pairdb";
+import { Client, op } from "pairdb";
 
 const clients = new Map();
 const leases = new Map();
@@ -14,6 +14,7 @@ async function run(r, send) {
     case "connect": {
       const { addresses, tenant } = r;
       const timeout = r.millis || undefined;
+      if (!r.ca) return void clients.set(tenant, new Client({ addresses, tenant, timeout }));
       const token = () => readFileSync(r.token_file, "utf8");
       return void clients.set(tenant, new Client({ addresses, tenant, token, ca: readFileSync(r.ca), timeout }));
     }
@@ -29,6 +30,12 @@ async function run(r, send) {
     }
     case "delete":
       return db.delete(r.key);
+    case "query": {
+      const values = [];
+      const where = { status: op({ starts_with: r.value }) };
+      for await (const { key } of db.query({ prefix: r.key, where })) values.push(key);
+      return { values };
+    }
     case "transact": {
       const then = r.steps.map(({ key, delta }) => (delta ? { increment: key, by: delta } : { get: key }));
       const { results } = await db.commit({ then }, keyed);

@@ -31,9 +31,12 @@ def reporting(r):
 
 
 def connect(kind, r):
-    addresses, token = [f"https://{address}" for address in r["addresses"]], Path(r["token_file"]).read_text
+    addresses = r["addresses"]
     options = {"timeout": r["millis"] / 1000} if r["millis"] else {}
-    clients[r["tenant"]] = kind(addresses, tenant=r["tenant"], token=token, ca=r["ca"], **options)
+    if r["ca"]:
+        addresses = [f"https://{address}" for address in addresses]
+        options |= {"token": Path(r["token_file"]).read_text, "ca": r["ca"]}
+    clients[r["tenant"]] = kind(addresses, tenant=r["tenant"], **options)
 
 
 def send_changes(r, update):
@@ -92,6 +95,9 @@ def run_blocking(r):
                 result = {"version": written.version, "duplicate": written.duplicate}
             case "delete":
                 db.delete(r["key"])
+            case "query":
+                found = db.query(r["key"], {"status": pairdb.op({"starts_with": r["value"]})})
+                result["values"] = [entry.key for entry in found]
             case "transact":
                 committed = db.commit(then=[step(**s) for s in r["steps"]], **safeguards(r))
                 result["values"] = [entry and entry.text for entry in committed.results]
