@@ -109,9 +109,20 @@ def test_broken_connection_repeats_no_effect(client: Client, relay: Relay) -> No
 
 
 def test_first_error_is_raised_after_all_functions(client: Client) -> None:
-    with pytest.raises(ConditionNotMet, match="not_applied"):
+    with pytest.raises(ConditionNotMet, match="in_doubt"):
         client.gather(lambda d: d.put("a", 1, if_absent=True), lambda d: d.increment("b"), lambda d: d.put("c", 1))
     assert client.get("c")
+
+
+def test_error_says_not_applied_if_no_write_has_taken_effect(client: Client) -> None:
+    with pytest.raises(ConditionNotMet, match="not_applied"):
+        client.gather(lambda d: d.put("a", 1, if_absent=True), lambda d: d.increment("b"), lambda d: d.get("a"))
+
+
+def test_retries_share_a_request(client: Client, relay: Relay, cluster: Cluster) -> None:
+    cluster.lose_responses(50)
+    assert client.gather(*increments(50)) == tuple(range(50))
+    assert relay.take(ROUTE) == [b"batch/calls"] * 2
 
 
 def test_a_request_has_up_to_256_calls(client: Client, relay: Relay) -> None:

@@ -1,7 +1,8 @@
 """The calls of `Client.gather`, which share a request.
 
 Each function of `gather` returns one call, whose operation is suspended where it would send its request. Once all
-functions have returned, the requests are sent together, and each operation goes on with its ordinary retries.
+functions have returned, the requests are sent together. The operations then go on in step, so that their retries share
+a pause and a request too.
 No function of the application is ever suspended, so none meets the locks or thread-local values of another.
 """
 
@@ -10,6 +11,7 @@ from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from contextvars import copy_context
 from copy import copy
 from dataclasses import dataclass
+from time import monotonic
 from types import coroutine
 from typing import Any, Generic, NoReturn, TypeVar
 
@@ -37,9 +39,17 @@ class _Attempt:
     answer: Response | Exception | None = None
 
 
+@dataclass(slots=True)
+class _Pause:
+    until: float
+
+
+_Wait = _Attempt | _Pause
+
+
 @coroutine
-def _suspend(attempt: _Attempt) -> Generator[_Attempt, None, None]:
-    yield attempt
+def _suspend(wait: _Wait) -> Generator[_Wait, None, None]:
+    yield wait
 
 
 class Call(Generic[T_co]):
@@ -50,22 +60,28 @@ class Call(Generic[T_co]):
         self._operation = operation
         self._context = copy_context()  # The operation's span must not become the parent of the next call.
         self._result: Any = None
-        self._attempt = self._step()
+        self._error: Exception | None = None
+        self._wait: _Wait | None = None
+        self._step()
+        self._writes = isinstance(self._wait, _Attempt) and self._wait.request.writes
 
-    def _step(self) -> _Attempt | None:
-        """Run the operation until it waits for a response, or to its end."""
+    def _step(self) -> None:
+        """Run the operation until it waits, or to its end."""
+        self._wait = None
         try:
-            waiting: _Attempt = self._context.run(self._operation.send, None)
+            self._wait = self._context.run(self._operation.send, None)
         except StopIteration as end:
             self._result = end.value
-            return None
-        return waiting
 
-    def _finish(self) -> Any:
-        while self._attempt:
-            self._attempt.answer = self._attempt.answer or Alone()
-            self._attempt = self._step()
-        return self._result
+    def _resume(self) -> None:
+        try:
+            self._step()
+        except Exception as error:
+            raise_if_interruption(error)
+            self._error = error
+
+    def _may_have_applied(self) -> bool:
+        return self._writes and getattr(self._error, "outcome", None) != "not_applied"
 
     def __bool__(self) -> NoReturn:
         raise _misuse("a function of gather tests the result of its call")
@@ -78,7 +94,10 @@ class Listing(Call[list[T]]):
     """The call of an iterator. If the function iterates by itself, the call needs a request of its own."""
 
     def __iter__(self) -> Iterator[T]:
-        return iter(self._finish())
+        while isinstance(self._wait, _Attempt):
+            self._wait.answer = Alone()
+            self._step()
+        return iter(self._result)
 
 
 class Round:
@@ -88,7 +107,7 @@ class Round:
         self._driver = driver
         self._route = route
         self._attempts: list[_Attempt] = []
-        self._sent = False
+        self._started = False
         self._ended = False
         self.address: Address | None = None
 
@@ -100,9 +119,10 @@ class Round:
                 first = len(self._attempts)
                 returned.append(function())
                 self._check(len(returned), returned[-1], self._attempts[first:])
-            self._sent = True
-            run(self._flush())
-            return _results(returned)
+            self._started = True
+            calls = dict.fromkeys(call for call in returned if isinstance(call, Call))
+            self._finish(list(calls))
+            return tuple(each._result if isinstance(each, Call) else each for each in returned)
         finally:
             self._ended = True
             for call in returned:
@@ -111,18 +131,36 @@ class Round:
 
     @staticmethod
     def _check(number: int, returned: object, made: list[_Attempt]) -> None:
-        own = returned._attempt if isinstance(returned, Call) else None
+        own = returned._wait if isinstance(returned, Call) else None
         if any(attempt is not own and not attempt.answer for attempt in made):
             raise _misuse(f"function {number} of gather makes a call that it does not return")
+
+    def _finish(self, calls: list[Call[object]]) -> None:
+        while waiting := [call for call in calls if call._wait]:
+            sending = [call for call in waiting if isinstance(call._wait, _Attempt)]
+            if sending:
+                run(self._flush())
+            else:
+                until = max(call._wait.until for call in waiting if isinstance(call._wait, _Pause))
+                run(self._driver.sleep(max(until - monotonic(), 0)))
+            for call in sending or waiting:
+                call._resume()
+
+        error = next((call._error for call in calls if call._error), None)
+        if isinstance(error, PairDBError) and any(call._may_have_applied() for call in calls):
+            error.outcome = "in_doubt"  # Whoever repeats the gather after "not_applied" must repeat no write.
+        if error:
+            raise error
 
     def takes(self, request: Request) -> bool:
         if self._ended:
             raise _misuse("the argument of a function is used after its gather")
-        return not self._sent  # A call that cannot share waits too, so that a faulty function leaves no write behind.
+        return True  # A call that cannot share waits too, so that a faulty function leaves no write behind.
+
+    async def sleep(self, seconds: float) -> None:
+        await (_suspend(_Pause(monotonic() + seconds)) if self._started else self._driver.sleep(seconds))
 
     async def send(self, address: Address, request: Request) -> Response:
-        if self._sent:
-            raise Alone
         attempt = _Attempt(address, request)
         self._attempts.append(attempt)
         self.address = self.address or address
@@ -133,8 +171,9 @@ class Round:
 
     async def _flush(self) -> None:
         self.address = None  # A retry must be free to choose another coordinator.
+        waiting, self._attempts = self._attempts, []
         parties: dict[Party, list[_Attempt]] = {}
-        for attempt in self._attempts:
+        for attempt in waiting:
             party = is_shareable(attempt.request) and self._route.party(attempt.address, attempt.request)
             if party and not attempt.answer:
                 parties.setdefault(party, []).append(attempt)
@@ -165,17 +204,3 @@ class Round:
         except MALFORMED as error:
             raise_if_interruption(error)
             raise exchange_error(address, error) from error
-
-
-def _results(returned: list[object]) -> tuple[object, ...]:
-    results: list[object] = []
-    errors: list[Exception] = []
-    for each in returned:
-        try:
-            results.append(each._finish() if isinstance(each, Call) else each)
-        except Exception as error:
-            raise_if_interruption(error)
-            errors.append(error)
-    if errors:
-        raise errors[0]
-    return tuple(results)

@@ -45,6 +45,9 @@ class Gatherer(Protocol):
     def takes(self, request: Request) -> bool:
         """Report whether the attempts of a call go through `send`."""
 
+    async def sleep(self, seconds: float) -> None:
+        """Pause before a retry, and let the other calls go on meanwhile."""
+
     async def send(self, address: Address, request: Request) -> Response:
         """Return the response that the request would get by itself, or raise Alone."""
 

@@ -487,11 +487,12 @@ class Client(_Base):
             user, page = db.gather(lambda d: d.get("user/ada"), lambda d: d.query_page("post/", {"author": "ada"}))
 
         The result of an iterator is a list. Calls on single keys, commits, and the first page of a listing or query
-        with a `limit` of up to 128 can share a request. Other calls and retries follow one after another, while all
-        timeouts run.
+        with a `limit` of up to 128 can share a request, and so can their retries. Other calls follow one after
+        another, while all timeouts run.
 
         The calls are no transaction, and have no order. If some fail, the others still run, and `gather` raises the
-        first error. If a function raises an exception, no call is sent.
+        first error. Its outcome is "in_doubt" if any of the writes may have taken effect. If a function raises an
+        exception, no call is sent.
         """
         check(("gathered", function) for function in functions)
         session = copy(self._session)

@@ -51,6 +51,9 @@ class LoopGatherer:
     def takes(self, request: Request) -> bool:
         return is_shareable(request)
 
+    async def sleep(self, seconds: float) -> None:
+        await self._driver.sleep(seconds)
+
     async def send(self, address: Address, request: Request) -> Response:
         party = self._route.party(address, request)
         if not party or len(self._senders) >= _MAX_REQUESTS:

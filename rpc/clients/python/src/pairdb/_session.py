@@ -212,7 +212,7 @@ class Session:
             if left <= error.retry_after:
                 break
             log.debug("retrying %s %s: %s", request.method, request.path, error)
-            await local.driver.sleep(max(min(backoff(attempts), left), error.retry_after))
+            await (gather or local.driver).sleep(max(min(backoff(attempts), left), error.retry_after))
             follow = contended.follow(request.tenant, request.contends) if isinstance(error, Contention) else None
             request.address = None
             request.amend(error)
