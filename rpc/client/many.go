@@ -131,7 +131,8 @@ func (c *Client) writeMany(ctx context.Context, keys []string, write keyOperatio
 
 // DeleteRange lists and deletes a range of any size, and returns the number of keys. The range needs a Prefix, a Start
 // or an End. Unlike StepDeleteRange, DeleteRange is not atomic: keys that are written meanwhile may stay.
-// After an error, more keys than counted may be gone, and another call continues the work.
+// After an error, more keys than counted may be gone, and another call continues the work. But its Limit counts
+// anew, so trim a range by Start and End if you must not delete too much.
 func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err error) {
 	if refusal := r.check(true); refusal != nil {
 		return 0, refusal

@@ -89,7 +89,8 @@ func withStrict(t *testing.T, test func(*testing.T, *strict, *Client)) {
 		go g.Serve(l)
 		defer g.Stop()
 		c, err := Dial("passthrough:///strict", Options{
-			Connections: 1, MaxAttempts: 1, Timeout: 2 * time.Minute, IdempotentWrites: false, DialOptions: []grpc.DialOption{
+			Connections: 1, MaxAttempts: 1, Timeout: 2 * time.Minute, IdempotentWrites: false,
+			DialOptions: []grpc.DialOption{
 				grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 					return l.DialContext(ctx)
 				}),

@@ -82,8 +82,12 @@ func (c *change) compile() (err error) {
 	if c.where, err = term.ParseFilter(req.Where, c.dialect); err != nil {
 		return err
 	}
-	if len(c.where) == 0 {
+	if len(c.where) == 0 && req.Delete {
 		return check.Invalid("where is empty, want a condition; to delete all keys of a prefix, delete the range")
+	}
+	if len(c.where) == 0 {
+		return check.Invalid("where is empty, want a condition; to patch all documents of a prefix, set scan, and " +
+			"give a condition that they all meet, such as id != null")
 	}
 	if !c.where.Restricts() {
 		return check.Invalid(`where, an alternative of "or" or a "some" restricts nothing: it is empty, or has only ` +

@@ -171,7 +171,8 @@ func (x *execution) addRecord(key string, found *coord.State, change *coord.Muta
 		record.Value = value
 	case c.request.Delete || canWait:
 		return fmt.Errorf("%w: the response has no room for the record %q (%d MiB in all, or %d KiB with an "+
-			"idempotency key); lower the limit, or read the key first, and delete it if its version is unchanged",
+			"idempotency key, which the clients add); ask for fewer records, or read a large key first, and delete it "+
+			"if its version is unchanged",
 			coord.ErrTransactionLimit, key, steps.ResponseBytes>>20, steps.RememberedBytes>>10)
 	default:
 		record.ValueOmitted = true

@@ -33,8 +33,8 @@ func addValues(view coord.ReadView, values []pendingValue, changes map[string]co
 		}
 		if !space.addRemoved(view, v) {
 			return fmt.Errorf("%w: it reads %q and then deletes or overwrites it, but the response has no room for "+
-				"the value (%d MiB in all, or %d KiB of values with an idempotency key); read the key first, and "+
-				"then delete or write it if its version is unchanged",
+				"the value (%d MiB in all, or %d KiB of values with an idempotency key, which the clients add); "+
+				"read the key first, and then delete or write it if its version is unchanged, as transact does",
 				coord.ErrTransactionLimit, v.Key, ResponseBytes>>20, RememberedBytes>>10)
 		}
 		if !v.written() {

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from conftest import Connect, Relay
 
 from pairdb import (
     AsyncTransaction,
@@ -71,6 +72,17 @@ def test_delete_range_exceeds_a_transaction(cluster: Cluster, db: Client) -> Non
     cluster.lose_responses(3)
     assert db.delete_range("k", timeout=60) == 1010
     assert list(db.keys()) == ["l"]
+
+
+def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: Client) -> None:
+    def refuse_second_batch(data: bytes) -> bytes:
+        return data.replace(b"batch/write", b"batch/other") if relay.sent.count(b"batch/write") > 1 else data
+
+    db.put_many({f"k{i}": "" for i in range(1010)}, timeout=60)
+    relay.requests = refuse_second_batch
+    with pytest.raises(PairDBError) as failed:
+        connect(relay.address).delete_range("k", timeout=60)
+    assert (failed.value.count, failed.value.outcome, len(list(db.keys()))) == (1000, "in_doubt", 10)
 
 
 def test_lease_is_required_even_without_an_await(cluster: Cluster, tenant: str) -> None:

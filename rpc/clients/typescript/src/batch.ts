@@ -119,7 +119,8 @@ export async function deleteMany(
     if (pending.length > 0) await flush();
     return deleted;
   } catch (error) {
-    throw amend(expected(error), { outcome: deleted > 0 ? "in_doubt" : (expected(error).outcome ?? "not_applied") });
+    const outcome = deleted > 0 ? "in_doubt" : (expected(error).outcome ?? "not_applied");
+    throw amend(expected(error), { outcome, count: deleted });
   }
 }
 

@@ -163,7 +163,9 @@ export class Client implements Disposable {
 
   /**
    * Lists and deletes a range of any size, and returns the number of keys. Unlike the step `deleteRange`, this is not
-   * atomic: keys that are written meanwhile may stay. After an error, another call continues the work.
+   * atomic: keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone, and
+   * another call continues the work. But its `limit` counts anew, so trim a range by `start` and `end` if you must not
+   * delete too much.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);

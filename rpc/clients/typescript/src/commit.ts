@@ -181,7 +181,9 @@ function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepR
 function withoutValue<T extends Entry>(entry: T): T {
   const get = () => {
     // The commit has succeeded. A PairDBError would tell a handler that it has failed, and may be sent again.
-    throw new RangeError(`the response did not include the value of ${JSON.stringify(entry.key)}: get the key`);
+    throw new RangeError(
+      `the call has succeeded, but did not include the value of ${JSON.stringify(entry.key)}: get the key`,
+    );
   };
   return Object.defineProperty(entry, "bytes", { get, enumerable: false });
 }

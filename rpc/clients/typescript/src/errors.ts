@@ -87,7 +87,7 @@ export class PairDBError extends Error {
   declare readonly key?: string;
   /** With `NOT_UNIQUE`: the fields of the unique index. */
   declare readonly fields?: readonly string[];
-  /** How many keys `patchWhere` or `deleteWhere` had changed before the portion that failed. */
+  /** How many keys `patchWhere`, `deleteWhere`, `deleteMany` or `deleteRange` has certainly changed. */
   declare readonly count?: number;
   /** The error is the stored response to an earlier request with the same idempotency key. */
   declare readonly duplicate?: boolean;

@@ -66,7 +66,7 @@ test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
   await cluster.loseResponses(3);
   assert.equal(await db.deleteRange({ prefix: "k" }, { timeout: 60_000 }), 1010);
   assert.deepEqual(await collect(db.keys()), ["l"]);
-  await assert.rejects(db.deleteMany(["l", ""]), { reason: "INVALID_REQUEST", outcome: "in_doubt" });
+  await assert.rejects(db.deleteMany(["l", ""]), { reason: "INVALID_REQUEST", outcome: "in_doubt", count: 1 });
 });
 
 test("the limit of a range may exceed 32 bits", async () => {

@@ -137,12 +137,14 @@ const claimsNoOutcome = (message: RegExp) => (error: Error) => message.test(erro
 
 test("a value that an applied commit has omitted claims no outcome", async () => {
   await db.put("thread/1", new Uint8Array(100_000));
+  await cluster.loseResponses(1);
   const { results } = await db.commit({ then: [{ put: "thread/2", value: "" }, { getRange: { prefix: "thread/" } }] });
   assert.throws(() => results[1]!.entries![0]!.json(), claimsNoOutcome(/did not include/));
 });
 
 test("a key whose value a commit has omitted does not look absent", async () => {
   const { version } = await db.put("large", new Uint8Array(100_000));
+  await cluster.loseResponses(1);
   const { results } = await db.commit({ then: [{ put: "other", value: "" }, { get: "large" }, { get: "absent" }] });
   assert.deepEqual([results[1]!.omitted, results[1]!.entry?.version, results[2]!.entry], [true, version, undefined]);
   assert.throws(() => results[1]!.entry!.text(), claimsNoOutcome(/did not include the value of "large"/));

@@ -77,8 +77,9 @@ async def delete_range(
 ) -> int:
     """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
 
-    Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. After an error, another
-    call continues the work. Zero and empty arguments are refused as in DeleteRange.
+    Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. An error has the `count`
+    of the keys that are certainly gone, and another call continues the work. But its `limit` counts anew, so trim a
+    range by `start` and `end` if you must not delete too much. Zero and empty arguments are refused as in DeleteRange.
     """
     Range(prefix, start=start, end=end, limit=limit)._check(deletes=True)
     if not (prefix or start or end):
@@ -94,6 +95,7 @@ async def delete_range(
                 deleted, page = deleted + len(page), []
         await delete_many(session, page, idempotent=idempotent, timeout=timeout)
     except PairDBError as error:
+        error.count = deleted + (len(error.results) if isinstance(error, ManyError) else 0)
         error.outcome = "in_doubt" if deleted else error.outcome or "not_applied"
         raise
     return deleted + len(page)

@@ -45,7 +45,7 @@ class Entry:
     def value(self) -> bytes:
         """The value. Raises LookupError if the response of a commit was full."""
         if self._value is None:
-            raise LookupError(f"the response did not include the value of {self.key!r}: get the key")
+            raise LookupError(f"the call has succeeded, but did not include the value of {self.key!r}: get the key")
         return self._value
 
     @property

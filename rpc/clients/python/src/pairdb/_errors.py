@@ -27,7 +27,7 @@ class PairDBError(Exception):
     key: str | None = None
     """The key of that step, if it comes from the function of `transact`. With NotUnique, the refused key."""
     count: int = 0
-    """How many keys `patch_where` or `delete_where` had changed before the portion that failed."""
+    """How many keys `patch_where`, `delete_where` or `delete_range` has certainly changed."""
     duplicate: bool = False
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False
