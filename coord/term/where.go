@@ -304,7 +304,7 @@ func (p *filterParser) readMember(field string) (filter Filter, _ error) {
 	if !p.Lenient && (kind == '{' || kind == 'n') {
 		return nil, invalid(`where: the field %q has an object or null, which a visitor could have sent as a value; `+
 			`want a list of conditions, such as [[%[1]q, ">", 5]] or [[%[1]q, "=", null, "nullable"]]. `+
-			"A current client sends that", field)
+			"If a client has built the object for you, upgrade that client", field)
 	}
 	if kind != '{' {
 		filter = Filter{{Field: field, Operator: "="}}

@@ -211,6 +211,14 @@ func TestTheObjectFormHasOperatorsOnlyUntilTheUpgradeIsFinished(t *testing.T) {
 	}
 }
 
+func TestARefusedOperatorHasAdviceForOwnJSONAndForOldClients(t *testing.T) {
+	dialect := DialectOf(&coord.Topology{Epoch: coord.ClusterVersion8.FirstEpoch()})
+	const where = `{"left":{">":0}}`
+	_, err := ParseFilter(where, dialect)
+	wantRefusal(t, where, err, `such as [["left", ">", 5]]`)
+	wantRefusal(t, where, err, "upgrade that client")
+}
+
 func TestFurtherReadingsAndFoldingsAreSpent(t *testing.T) {
 	const size = 1000
 	value := fmt.Appendf(nil, `{"a":%q,"b":[{"c":%[1]q}]}`, strings.Repeat("x", size))
