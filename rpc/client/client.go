@@ -317,6 +317,9 @@ func (c *Client) do(ctx context.Context, call *call) *Error {
 			c.budget.earn()
 			return err
 		}
+		if call.asksTime && (call.advice.timed || !err.temporary()) {
+			return err // A refused token is left to the write, so that the token function is called only once more.
+		}
 		renewable := c.noteRefusal(call, token, err)
 		if renewable && call.waitedForLease() {
 			// If this was the call's last attempt, the error must be temporary, or the wait would end.

@@ -59,7 +59,7 @@ func (e *Error) temporary() bool {
 // mayRetry reports whether an operation may be tried again after an error that may pass.
 func (c *Client) mayRetry(call *call, e *Error, attempt int) bool {
 	switch {
-	case attempt == c.opts.MaxAttempts, call.asksTime && call.advice.timed:
+	case attempt == c.opts.MaxAttempts:
 		return false
 	case e.Outcome != NotApplied && call.retrySafety() == unsafeRetry:
 		return false
