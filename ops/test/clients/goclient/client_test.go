@@ -413,7 +413,7 @@ func TestDeadlinesAndCancellation(t *testing.T) {
 
 func TestClose(t *testing.T) {
 	e, address := serveHeld(t)
-	c := dial(t, address, client.Options{})
+	c := dial(t, address, client.Options{IdempotentWrites: false}) // A request for the time would wait too.
 	failed := make(chan error, 2)
 	for _, size := range []int{1, 1 << 20} {
 		go func() { failed <- c.Put(context.Background(), "k", make([]byte, size)) }()
