@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,32 +126,6 @@ func (c *Client) writeMany(ctx context.Context, keys []string, write keyOperatio
 		failed.written = len(keys) - len(failed.Failed)
 	}
 	return err
-}
-
-// DeleteRange lists and deletes a range of any size, and returns the number of keys. The range needs a Prefix, a Start
-// or an End. Unlike StepDeleteRange, DeleteRange is not atomic: keys that are written meanwhile may stay.
-// After an error, more keys than counted may be gone, and another call continues the work. But its Limit counts
-// anew, so trim a range by Start and End if you must not delete too much.
-func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err error) {
-	if refusal := r.check(true); refusal != nil {
-		return 0, refusal
-	}
-	list := ListRequest{Prefix: r.prefix(), Start: r.Start, End: r.end(), Reverse: r.Reverse, Limit: r.limit()}
-	for page := (keysPage{request: list, pageKeys: keysPerPage}); ; {
-		failed := page.fetch(ctx, c)
-		if failed != nil || errors.As(c.DeleteMany(ctx, page.response.Keys), &failed) {
-			whole := *failed
-			whole.Outcome = cmp.Or(whole.Outcome, NotApplied)
-			if page.listed > 0 {
-				whole.Outcome = InDoubt
-			}
-			return page.listed, &whole
-		}
-		page.listed += len(page.response.Keys)
-		if page.response.NextPageToken == "" || (list.Limit > 0 && page.listed >= list.Limit) {
-			return page.listed, nil
-		}
-	}
 }
 
 // ManyError is the error of several operations. errors.Is examines each. errors.As finds an

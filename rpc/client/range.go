@@ -50,6 +50,10 @@ func (r Range) message() *coordinatorpb.KeyRange {
 	return &coordinatorpb.KeyRange{Prefix: r.prefix(), Start: r.Start, End: r.end(), Reverse: r.Reverse, Limit: limit}
 }
 
+func (r Range) listing() ListRequest {
+	return ListRequest{Prefix: r.prefix(), Start: r.Start, End: r.end(), Reverse: r.Reverse, Limit: r.limit()}
+}
+
 func (r Range) contains(key string) bool {
 	return strings.HasPrefix(key, r.prefix()) && key >= r.Start && (r.end() == "" || key < r.end())
 }

@@ -3,6 +3,7 @@ package goclient
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -116,6 +117,40 @@ func TestDeleteRangeContinues(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRestOfAFailedDeleteRangeKeepsToTheLimit(t *testing.T) {
+	for reverse, want := range map[bool][]string{false: {"k4+", "k6"}, true: {"k0", "k1"}} {
+		// Three pages find the end of the limit, and three more are deleted.
+		for failing := 1; failing <= 6; failing++ {
+			inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
+				l := &listings{engine: e}
+				c := inMemory(t, l)
+				for _, key := range []string{"k0", "k1", "k2", "k3", "k4", "k4+", "k6"} {
+					e.put(t, key, "v")
+				}
+				l.reset(func(n int, r *coord.KeysRequest) error {
+					r.Limit = min(r.Limit, 2)
+					return map[int]error{failing: coord.ErrTenantNotFound}[n]
+				})
+
+				first, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Reverse: reverse, Limit: 5})
+				failed, ok := errors.AsType[*client.Error](err)
+				if !ok {
+					t.Fatalf("page %d has failed, but the error is %v", failing, err)
+				}
+				second, err := c.DeleteRange(t.Context(), failed.Rest)
+
+				var left []string
+				for key := range c.Keys(t.Context(), "k") {
+					left = append(left, key)
+				}
+				if err != nil || first+second != 5 || !slices.Equal(left, want) {
+					t.Errorf("page %d: %d + %d, %v, left %q, want %q", failing, first, second, err, left, want)
+				}
+			})
+		}
+	}
 }
 
 func TestRangesOnTheCommandLine(t *testing.T) {

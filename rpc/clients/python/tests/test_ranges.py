@@ -85,6 +85,26 @@ def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: C
     assert (failed.value.count, failed.value.outcome, len(list(db.keys()))) == (1000, "in_doubt", 10)
 
 
+@pytest.mark.parametrize(("reverse", "left"), [(False, ["k1004+"]), (True, ["k0000"])])
+def test_rest_of_a_failed_delete_range_keeps_to_the_limit(
+    relay: Relay, connect: Connect, db: Client, reverse: bool, left: list[str]
+) -> None:
+    def refuse_second_batch(data: bytes) -> bytes:
+        return data.replace(b"batch/write", b"batch/other") if relay.sent.count(b"batch/write") > 1 else data
+
+    db.put_many({f"k{i:04}": "" for i in range(1005)} | {"k1004+": ""}, timeout=60)
+    relay.requests = refuse_second_batch
+    with pytest.raises(PairDBError) as failed:
+        connect(relay.address).delete_range("k", reverse=reverse, limit=1005, timeout=60)
+    assert failed.value.rest
+    assert (failed.value.count, db.delete_range(**failed.value.rest), list(db.keys())) == (1000, 5, left)
+
+
+def test_limit_of_delete_range_may_end_at_the_longest_key(db: Client) -> None:
+    db.put_many({"k" * 1024: "", "kl": ""})
+    assert (db.delete_range("k", limit=1), list(db.keys())) == (1, ["kl"])
+
+
 def test_lease_is_required_even_without_an_await(cluster: Cluster, tenant: str) -> None:
     async def forget(tx: AsyncTransaction) -> None:
         tx.require_lease("nobody's", 7).close()

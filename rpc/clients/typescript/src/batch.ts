@@ -1,6 +1,7 @@
 import { expect, ITERABLE, PAIR } from "./arguments.js";
 import { amend, BatchError, hasReason, PairDBError } from "./errors.js";
 import { type Attempt, readJson, rejectionOf, type Reply, type Request } from "./http.js";
+import type { KeyRange } from "./key-range.js";
 import { defaultLevel, put } from "./keys.js";
 import type { Expiry, Idempotence, KeyOptions } from "./options.js";
 import type { SendOptions, Transport } from "./transport.js";
@@ -10,6 +11,7 @@ export type PutManyOptions = KeyOptions & Expiry & Idempotence;
 export type DeleteManyOptions = KeyOptions & Idempotence;
 
 type Item = { key: string; [field: string]: unknown };
+type Lister = (range: KeyRange) => AsyncIterable<string>;
 type Failures = Map<string, PairDBError>;
 
 // The most keys in one request. With the longest keys, a request of deletions stays below the default limit of nginx.
@@ -122,6 +124,30 @@ export async function deleteMany(
     const outcome = deleted > 0 ? "in_doubt" : (expected(error).outcome ?? "not_applied");
     throw amend(expected(error), { outcome, count: deleted });
   }
+}
+
+/** Deletes the keys that `list` finds in a range, and returns their number. */
+export async function deleteRange(transport: Transport, list: Lister, range: KeyRange, options: DeleteManyOptions) {
+  let rest = range;
+  async function* keys(): AsyncIterable<string> {
+    const narrowed = await narrowToLimit(list, range);
+    if (!narrowed) return;
+    rest = narrowed;
+    yield* list(rest);
+  }
+  return deleteMany(transport, keys(), options).catch((error: unknown) => {
+    throw amend(expected(error), { rest });
+  });
+}
+
+/** Ends a range at the last key within its limit, if any. A limit alone would reach further after each deletion. */
+async function narrowToLimit(list: Lister, range: KeyRange): Promise<KeyRange | undefined> {
+  if (range.limit === undefined) return range;
+  let last = "";
+  for await (const key of list(range)) last = key;
+  if (!last) return undefined;
+  const following = `${last}\x01`; // No key has a zero byte.
+  return range.reverse ? { ...range, start: last } : { ...range, end: following };
 }
 
 /** Writes some items in one request, and repeats those that fail temporarily. Each failure has its own outcome. */

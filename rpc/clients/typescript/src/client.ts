@@ -1,12 +1,13 @@
 import { type Aggregate, aggregate, type AggregateOptions, type CountByOptions, type Group } from "./aggregate.js";
 import { checked, checkedDeletion, expect, FIELD_LIST, FUNCTION, ITERABLE, TENANT } from "./arguments.js";
-import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
+import { deleteMany, type DeleteManyOptions, deleteRange, getMany, putMany, type PutManyOptions } from "./batch.js";
 import { brand } from "./brand.js";
 import { type Changed, deleteWhere, type DeleteWhereOptions, patchWhere, type PatchWhereOptions } from "./change.js";
-import { commit, type Committed, increment, type IncrementOptions, type KeyRange, type Program } from "./commit.js";
+import { commit, type Committed, increment, type IncrementOptions, type Program } from "./commit.js";
 import { invalid, PairDBError, recordNotKept } from "./errors.js";
 import { createIndex, deleteIndex, type Index, type IndexOptions, listIndexes } from "./indexes.js";
 import { isData } from "./json.js";
+import type { KeyRange } from "./key-range.js";
 import { get, list, put, remove, stat, stats } from "./keys.js";
 import type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
 import { followLease, type Lease, leaseHolder, type LeaseHolder, type LeaseOptions, withLease } from "./lease.js";
@@ -164,14 +165,14 @@ export class Client implements Disposable {
   /**
    * Lists and deletes a range of any size, and returns the number of keys. Unlike the step `deleteRange`, this is not
    * atomic: keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone, and
-   * another call continues the work. But its `limit` counts anew, so trim a range by `start` and `end` if you must not
-   * delete too much.
+   * `deleteRange(error.rest)` finishes the work.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);
     const rest = checked("deleteMany", options, arguments[2]);
     if (!(bounds.prefix || bounds.start || bounds.end)) throw invalid("deleteRange needs a prefix, a start or an end");
-    return deleteMany(this.#transport, this.keys({ ...bounds, signal: rest.signal, timeout: rest.timeout }), rest);
+    const list = (keys: KeyRange) => this.keys({ ...keys, signal: rest.signal, timeout: rest.timeout });
+    return deleteRange(this.#transport, list, bounds, rest);
   }
 
   /**

@@ -1,7 +1,7 @@
 import { checked, checkedDeletion } from "./arguments.js";
 import { invalid } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
-import type { RangeOptions } from "./keys.js";
+import type { KeyRange } from "./key-range.js";
 import type { Expiry, WriteOptions } from "./options.js";
 import { decodeSums, EncodedPatch, type Patch, type Sums } from "./patch.js";
 import type { Transport } from "./transport.js";
@@ -13,13 +13,6 @@ export interface Program {
   then?: readonly Step[];
   otherwise?: readonly Step[];
 }
-
-/**
- * The keys that `Client.range` would list. Without a limit, that means all keys or an error, never a part.
- * `commit` and `deleteRange` refuse a limit of 0. A deletion also refuses an empty `end`, and an empty `prefix` unless
- * it has both a `start` and an `end`.
- */
-export type KeyRange = Pick<RangeOptions, "prefix" | "start" | "end" | "reverse" | "limit">;
 
 type Test = { absent: true } | { present: true } | { version: string };
 

@@ -1,4 +1,5 @@
 import { brand } from "./brand.js";
+import type { KeyRange } from "./key-range.js";
 
 /**
  * Whether a failed write has had no effect and never will, or may take effect at most once.
@@ -89,6 +90,8 @@ export class PairDBError extends Error {
   declare readonly fields?: readonly string[];
   /** How many keys `patchWhere`, `deleteWhere`, `deleteMany` or `deleteRange` has certainly changed. */
   declare readonly count?: number;
+  /** The range that finishes a failed `deleteRange`. It ends where the limit ended before any deletion. */
+  declare readonly rest?: KeyRange;
   /** The error is the stored response to an earlier request with the same idempotency key. */
   declare readonly duplicate?: boolean;
 

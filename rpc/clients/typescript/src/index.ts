@@ -4,19 +4,11 @@ export type { Aggregate, AggregateOptions, CountByOptions, Group } from "./aggre
 export type { DeleteManyOptions, PutManyOptions } from "./batch.js";
 export type { Changed, DeleteWhereOptions, PatchWhereOptions } from "./change.js";
 export { Client } from "./client.js";
-export type {
-  Comparison,
-  Committed,
-  IncrementOptions,
-  KeyRange,
-  Program,
-  RangeEntry,
-  Step,
-  StepResult,
-} from "./commit.js";
+export type { Comparison, Committed, IncrementOptions, Program, RangeEntry, Step, StepResult } from "./commit.js";
 export { BatchError, PairDBError, type Outcome, type Reason } from "./errors.js";
 export type { GroupField, NumberField, OrderField, Path, SingleField } from "./fields.js";
 export type { Index, IndexOptions, IndexProgress } from "./indexes.js";
+export type { KeyRange } from "./key-range.js";
 export type { DeleteOptions, KeysOptions, PutOptions, RangeOptions, Stat, Written } from "./keys.js";
 export type { Lease, LeaseHolder, LeaseOptions } from "./lease.js";
 export type { Mirror, MirrorOptions } from "./mirror.js";

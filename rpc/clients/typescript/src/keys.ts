@@ -1,6 +1,7 @@
 import { expect } from "./arguments.js";
 import { hasReason, invalid } from "./errors.js";
 import { readJson, type Reply, requireNoContent, versioned } from "./http.js";
+import type { KeyRange } from "./key-range.js";
 import type { CallOptions, Consistency, Expiry, KeyOptions, WriteOptions } from "./options.js";
 import type { Transport } from "./transport.js";
 import { dateOf, type Entry, type EntryBody, type Value } from "./value.js";
@@ -22,18 +23,9 @@ export interface Written {
   duplicate: boolean;
 }
 
-export interface RangeOptions extends CallOptions {
-  prefix?: string | undefined;
-  /** The lowest key, in the order of UTF-8 bytes. */
-  start?: string | undefined;
-  /** Only keys below this one. */
-  end?: string | undefined;
+export interface RangeOptions extends CallOptions, KeyRange {
   /** Leaves out the names up to this one, in the direction of the listing. */
   after?: string | undefined;
-  /** Lists the same range from its end. */
-  reverse?: boolean | undefined;
-  /** The most keys to list. The default is all. */
-  limit?: number | undefined;
   /** Lists all keys as one page, and so at one moment. It fails beyond 10,000 keys or 32 MiB, and excludes a delimiter. */
   atomic?: boolean | undefined;
 }

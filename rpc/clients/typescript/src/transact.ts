@@ -4,12 +4,12 @@ import {
   type Committed,
   type Comparison,
   type IncrementOptions,
-  type KeyRange,
   type Program,
   type RangeEntry,
   type Step,
 } from "./commit.js";
 import { amend, hasReason, invalid, PairDBError } from "./errors.js";
+import type { KeyRange } from "./key-range.js";
 import { get, order } from "./keys.js";
 import type { CallOptions, Expiry, Idempotence } from "./options.js";
 import { EncodedPatch, type Patch } from "./patch.js";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Entry, Step, Transaction } from "../src/index.js";
-import { cluster, collect } from "./support.js";
+import type { Entry, PairDBError, Step, Transaction } from "../src/index.js";
+import { cluster, collect, proxied } from "./support.js";
 
 const db = cluster.client;
 
@@ -68,6 +68,24 @@ test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
   assert.deepEqual(await collect(db.keys()), ["l"]);
   await assert.rejects(db.deleteMany(["l", ""]), { reason: "INVALID_REQUEST", outcome: "in_doubt", count: 1 });
 });
+
+for (const reverse of [false, true]) {
+  test(`the rest of a failed deleteRange keeps to the limit, ${reverse ? "in reverse" : "forwards"}`, async () => {
+    const keys = [...Array.from({ length: 505 }, (_, i) => `k${1000 + i}`), "k1504+"];
+    await db.putMany(keys.map((key) => [key, ""] as const));
+    let batches = 0;
+    const { client } = proxied((pass, { url }) =>
+      url.endsWith("batch/write") && ++batches === 2 ? new Response("", { status: 400 }) : pass(),
+    );
+    const deletion = client.deleteRange({ prefix: "k", reverse, limit: 505 }, { timeout: 60_000 });
+    const { count, rest } = await deletion.then(
+      () => assert.fail("the second batch was not refused"),
+      (error: PairDBError) => error,
+    );
+    assert.deepEqual([count, await db.deleteRange(rest!)], [500, 5]);
+    assert.deepEqual(await collect(db.keys()), [keys.at(reverse ? 0 : -1)]);
+  });
+}
 
 test("the limit of a range may exceed 32 bits", async () => {
   await db.put("a", "");

@@ -2,6 +2,7 @@
 
 import copy
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 from time import monotonic
 from typing import Any
@@ -78,17 +79,20 @@ async def delete_range(
     """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
 
     Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. An error has the `count`
-    of the keys that are certainly gone, and another call continues the work. But its `limit` counts anew, so trim a
-    range by `start` and `end` if you must not delete too much. Zero and empty arguments are refused as in DeleteRange.
+    of the keys that are certainly gone, and `delete_range(**error.rest)` finishes the work. Zero and empty arguments
+    are refused as in DeleteRange.
     """
-    Range(prefix, start=start, end=end, limit=limit)._check(deletes=True)
+    bounds = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
+    bounds._check(deletes=True)
     if not (prefix or start or end):
         raise InvalidRequest("the range to delete has all keys, want a prefix, a start or an end")
     deleted, page = 0, []
     try:
-        async for key in list_keys(
-            session, prefix, start=start, end=end, reverse=reverse, limit=limit, timeout=timeout
-        ):
+        narrowed = await _narrow_to_limit(session, bounds, timeout)
+        if not narrowed:
+            return 0
+        bounds = narrowed
+        async for key in list_keys(session, **vars(bounds), timeout=timeout):
             page.append(key)
             if len(page) == _MAX_ITEMS:
                 await delete_many(session, page, idempotent=idempotent, timeout=timeout)
@@ -97,8 +101,22 @@ async def delete_range(
     except PairDBError as error:
         error.count = deleted + (len(error.results) if isinstance(error, ManyError) else 0)
         error.outcome = "in_doubt" if deleted else error.outcome or "not_applied"
+        error.rest = {name: value for name, value in vars(bounds).items() if value}
         raise
     return deleted + len(page)
+
+
+async def _narrow_to_limit(session: Session, bounds: Range, timeout: Duration | None) -> Range | None:
+    """End a range at the last key within its limit, if any. A limit alone would reach further after each deletion."""
+    if not bounds.limit:
+        return bounds
+    last = ""
+    async for key in list_keys(session, **vars(bounds), timeout=timeout):
+        last = key
+    if not last:
+        return None
+    following = last + "\x01"  # No key has a zero byte.
+    return replace(bounds, start=last) if bounds.reverse else replace(bounds, end=following)
 
 
 async def _run(

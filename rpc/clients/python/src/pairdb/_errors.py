@@ -28,6 +28,8 @@ class PairDBError(Exception):
     """The key of that step, if it comes from the function of `transact`. With NotUnique, the refused key."""
     count: int = 0
     """How many keys `patch_where`, `delete_where` or `delete_range` has certainly changed."""
+    rest: Mapping[str, Any] | None = None
+    """The arguments that finish a failed `delete_range`. Their range ends where the limit ended before any deletion."""
     duplicate: bool = False
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False
