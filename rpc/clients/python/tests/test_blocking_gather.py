@@ -10,7 +10,7 @@ import pytest
 from conftest import Relay
 from test_gather import ROUTE
 
-from pairdb import Call, Calls, Client, ConditionNotMet, InvalidRequest
+from pairdb import Call, Calls, Client, ConditionNotMet, InvalidRequest, PairDBError
 from pairdb.testing import Cluster
 
 
@@ -117,6 +117,13 @@ def test_first_error_is_raised_after_all_functions(client: Client) -> None:
 def test_error_says_not_applied_if_no_write_has_taken_effect(client: Client) -> None:
     with pytest.raises(ConditionNotMet, match="not_applied"):
         client.gather(lambda d: d.put("a", 1, if_absent=True), lambda d: d.increment("b"), lambda d: d.get("a"))
+
+
+def test_error_says_applied_if_every_write_has_taken_effect(client: Client, cluster: Cluster) -> None:
+    client.put("k", {"n": 0, "pad": "x" * 100_000})
+    cluster.lose_responses(1)
+    with pytest.raises(PairDBError, match="RECORD_NOT_KEPT, applied"):
+        client.gather(lambda d: d.patch("k", add={"n": 1}, returning=True))
 
 
 def test_retries_share_a_request(client: Client, relay: Relay, cluster: Cluster) -> None:

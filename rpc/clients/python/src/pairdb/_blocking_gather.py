@@ -19,7 +19,7 @@ from ._addresses import Address
 from ._blocking_driver import run
 from ._calls import RESULTS, Alone, Party, Route, batches, decode, is_shareable, shared_request
 from ._driver import Driver, T
-from ._errors import InvalidRequest, PairDBError, Unavailable
+from ._errors import InvalidRequest, Outcome, PairDBError, Unavailable
 from ._help import internal
 from ._http import MALFORMED, Request, Response, exchange_error
 from ._interruptions import raise_if_interruption
@@ -80,8 +80,10 @@ class Call(Generic[T_co]):
             raise_if_interruption(error)
             self._error = error
 
-    def _may_have_applied(self) -> bool:
-        return self._writes and getattr(self._error, "outcome", None) != "not_applied"
+    def _contradicts(self, outcome: Outcome | None) -> bool:
+        """Tell whether this is a write that did not have the outcome. No outcome means that nothing was written."""
+        own = getattr(self._error, "outcome", None) if self._error else "applied"
+        return self._writes and own != (outcome or "not_applied")
 
     def __bool__(self) -> NoReturn:
         raise _misuse("a function of gather tests the result of its call")
@@ -147,7 +149,8 @@ class Round:
                 call._resume()
 
         error = next((call._error for call in calls if call._error), None)
-        if isinstance(error, PairDBError) and any(call._may_have_applied() for call in calls):
+        others = [call for call in calls if call._error is not error]
+        if isinstance(error, PairDBError) and any(call._contradicts(error.outcome) for call in others):
             error.outcome = "in_doubt"  # Whoever repeats the gather after "not_applied" must repeat no write.
         if error:
             raise error

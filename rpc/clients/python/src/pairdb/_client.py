@@ -491,8 +491,8 @@ class Client(_Base):
         another, while all timeouts run.
 
         The calls are no transaction, and have no order. If some fail, the others still run, and `gather` raises the
-        first error. Its outcome is "in_doubt" if any of the writes may have taken effect. If a function raises an
-        exception, no call is sent.
+        first error. Its outcome is that of all writes, or "in_doubt" if theirs differ. If a function raises an
+        exception, no call of a `d` is sent.
         """
         check(("gathered", function) for function in functions)
         session = copy(self._session)
