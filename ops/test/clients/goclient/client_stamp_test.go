@@ -114,7 +114,7 @@ func TestAutomaticKeysAreStamped(t *testing.T) {
 	}
 }
 
-func TestFirstWritesShareOneRequestForTheTime(t *testing.T) {
+func TestConcurrentFirstWritesAreStamped(t *testing.T) {
 	t.Parallel()
 	withStamping(t, func(t *testing.T, p *pair, e *stamping) {
 		values := map[string][]byte{"a": nil, "b": nil, "c": nil}
