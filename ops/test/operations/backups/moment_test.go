@@ -43,13 +43,18 @@ func testTotals(t *testing.T, backups int) {
 	source.feed(strings.Repeat("b", 2<<20), "put", "-tenant", "ballast", "k", "-")
 
 	l := harness.NewLoad(t)
-	defer l.Stop()
 	l.Run(4, 0, l.Transfers(c.Client(client.Options{}), accounts).Excusing(func(error) bool { return true }))
-	for round := range backups {
+	var files []string
+	for range backups {
 		l.Await(3, harness.StartTimeout)
 		harness.Eventually(t, harness.StartTimeout, func() error { return harness.Write(t, api, "probe", "0", "all") })
-		file := source.backUpWithout(c.Nodes[0])
+		files = append(files, source.backUpWithout(c.Nodes[0]))
 		c.Nodes[0].Start()
+	}
+	// A backup has the receipts of all transfers so far. If they went on, each restore would lengthen the next.
+	l.Stop()
+
+	for round, file := range files {
 		dev := harness.StartDev(t)
 		target := shell{T: t}.at(dev)
 		target.with("TMPDIR="+t.TempDir()).feed(file, "restore", "-tenant", "default", "-")
