@@ -169,10 +169,10 @@ export class Client implements Disposable {
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);
-    const rest = checked("deleteMany", options, arguments[2]);
+    const deletion = checked("deleteMany", options, arguments[2]);
     if (!(bounds.prefix || bounds.start || bounds.end)) throw invalid("deleteRange needs a prefix, a start or an end");
-    const list = (keys: KeyRange) => this.keys({ ...keys, signal: rest.signal, timeout: rest.timeout });
-    return deleteRange(this.#transport, list, bounds, rest);
+    const list = (keys: KeyRange) => this.keys({ ...keys, signal: deletion.signal, timeout: deletion.timeout });
+    return deleteRange(this.#transport, list, bounds, deletion);
   }
 
   /**

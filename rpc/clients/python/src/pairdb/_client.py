@@ -491,7 +491,7 @@ class Client(_Base):
         another, while all timeouts run.
 
         The calls are no transaction, and have no order. If some fail, the others still run, and `gather` raises the
-        first error. Its outcome is that of all writes, or "in_doubt" if theirs differ. If a function raises an
+        first error. Its outcome becomes "in_doubt" if another write has had a different one. If a function raises an
         exception, no call of a `d` is sent.
         """
         check(("gathered", function) for function in functions)
