@@ -74,12 +74,16 @@ def test_delete_range_exceeds_a_transaction(cluster: Cluster, db: Client) -> Non
     assert list(db.keys()) == ["l"]
 
 
-def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: Client) -> None:
-    def refuse_second_batch(data: bytes) -> bytes:
+def refuse_second_batch(relay: Relay) -> None:
+    def spoil(data: bytes) -> bytes:
         return data.replace(b"batch/write", b"batch/other") if relay.sent.count(b"batch/write") > 1 else data
 
+    relay.requests = spoil
+
+
+def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: Client) -> None:
     db.put_many({f"k{i}": "" for i in range(1010)}, timeout=60)
-    relay.requests = refuse_second_batch
+    refuse_second_batch(relay)
     with pytest.raises(PairDBError) as failed:
         connect(relay.address).delete_range("k", timeout=60)
     assert (failed.value.count, failed.value.outcome, len(list(db.keys()))) == (1000, "in_doubt", 10)
@@ -89,11 +93,8 @@ def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: C
 def test_rest_of_a_failed_delete_range_keeps_to_the_limit(
     relay: Relay, connect: Connect, db: Client, reverse: bool, left: list[str]
 ) -> None:
-    def refuse_second_batch(data: bytes) -> bytes:
-        return data.replace(b"batch/write", b"batch/other") if relay.sent.count(b"batch/write") > 1 else data
-
     db.put_many({f"k{i:04}": "" for i in range(1005)} | {"k1004+": ""}, timeout=60)
-    relay.requests = refuse_second_batch
+    refuse_second_batch(relay)
     with pytest.raises(PairDBError) as failed:
         connect(relay.address).delete_range("k", reverse=reverse, limit=1005, timeout=60)
     assert failed.value.rest
@@ -103,6 +104,12 @@ def test_rest_of_a_failed_delete_range_keeps_to_the_limit(
 def test_limit_of_delete_range_may_end_at_the_longest_key(db: Client) -> None:
     db.put_many({"k" * 1024: "", "kl": ""})
     assert (db.delete_range("k", limit=1), list(db.keys())) == (1, ["kl"])
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_limit_of_an_empty_range_deletes_nothing(db: Client, reverse: bool) -> None:
+    db.put_many({"j": "", "l": ""})
+    assert (db.delete_range(start="k", end="l", reverse=reverse, limit=1), list(db.keys())) == (0, ["j", "l"])
 
 
 def test_lease_is_required_even_without_an_await(cluster: Cluster, tenant: str) -> None:

@@ -164,8 +164,8 @@ export class Client implements Disposable {
 
   /**
    * Lists and deletes a range of any size, and returns the number of keys. Unlike the step `deleteRange`, this is not
-   * atomic: keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone, and
-   * `deleteRange(error.rest)` finishes the work.
+   * atomic: keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone.
+   * To finish the work, call `deleteRange(error.rest)`, because a `limit` would count anew.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);

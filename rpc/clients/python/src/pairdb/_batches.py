@@ -79,8 +79,8 @@ async def delete_range(
     """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
 
     Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. An error has the `count`
-    of the keys that are certainly gone, and `delete_range(**error.rest)` finishes the work. Zero and empty arguments
-    are refused as in DeleteRange.
+    of the keys that are certainly gone. To finish the work, call `delete_range(**error.rest)`, because `limit` would
+    count anew. Zero and empty arguments are refused as in DeleteRange.
     """
     bounds = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
     bounds._check(deletes=True)
