@@ -41,9 +41,19 @@ type Health struct {
 
 // New returns the health of a starting process without dependencies. The callback changed gets the error
 // when a dependency fails, and nil when the dependency recovers. The callback may be nil, and is not called
-// before Opened.
+// before Opened or after Draining.
 func New(changed func(name string, err error)) *Health {
 	return &Health{changed: changed}
+}
+
+// report passes on a change, unless the process is shutting down, and so closes its stores itself.
+func (h *Health) report(name string, err error) {
+	h.mu.Lock()
+	draining := h.draining
+	h.mu.Unlock()
+	if h.changed != nil && !draining {
+		h.changed(name, err)
+	}
 }
 
 // Check adds a dependency, or replaces the dependency with the same name. The function probe returns nil if the
@@ -51,7 +61,7 @@ func New(changed func(name string, err error)) *Health {
 func (h *Health) Check(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := &check{name: name, probe: probe, changed: h.changed}
+	c := &check{name: name, probe: probe, changed: h.report}
 	h.checks = slices.Clone(h.checks) // Copy first, because readers use the old slice without the lock.
 	if at := slices.IndexFunc(h.checks, func(c *check) bool { return c.name == name }); at >= 0 {
 		h.checks[at] = c
@@ -64,7 +74,7 @@ func (h *Health) Check(name string, probe func(context.Context) error) {
 func (h *Health) Require(name string, probe func(context.Context) error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := &check{name: name, probe: probe, changed: h.changed}
+	c := &check{name: name, probe: probe, changed: h.report}
 	h.checks = append(h.checks, c)
 	h.required = append(h.required, c)
 }
@@ -276,7 +286,7 @@ func (c *check) run(done chan struct{}, since time.Time, counts bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if counts {
-		if c.changed != nil && c.failed != (err != nil) {
+		if c.failed != (err != nil) {
 			c.changed(c.name, err)
 		}
 		c.at = time.Now()

@@ -97,6 +97,18 @@ func TestChangesOfDependenciesAreReported(t *testing.T) {
 	})
 }
 
+func TestStoreThatClosesDuringAProbeIsNotReported(t *testing.T) {
+	h := New(func(name string, err error) { t.Errorf("reported %s: %v", name, err) })
+	h.Check("store", func(context.Context) error {
+		h.Draining()
+		return errors.New("the store is closed")
+	})
+	h.Opened()
+	if state := h.Dependencies()[0].State; state != "down" {
+		t.Errorf("the store is %s, want down", state)
+	}
+}
+
 func TestProbesRunAtOnceAndAreKept(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		h := New(nil)
