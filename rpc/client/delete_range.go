@@ -31,23 +31,24 @@ func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err err
 	return deleted, &whole
 }
 
-// narrowToLimit ends a range at the last key within its limit. A limit alone would reach further after each deletion.
+// narrowToLimit bounds a range by the first and the last key within its limit.
+// A limit alone would reach further after each deletion.
 func (c *Client) narrowToLimit(ctx context.Context, r Range) (narrowed Range, empty bool, err error) {
 	if r.limit() == 0 {
 		return r, false, nil
 	}
-	last := ""
+	first, last := "", ""
 	for entry, err := range c.List(ctx, r.listing()) {
 		if err != nil {
 			return r, false, err
 		}
-		last = entry.Key
+		first, last = cmp.Or(first, entry.Key), entry.Key
 	}
 	if r.Reverse {
-		r.Start = last
-	} else {
-		r.End = last + "\x01" // No key has a zero byte, so this is the next name.
+		first, last = last, first
 	}
+	r.Start = first
+	r.End = last + "\x01" // No key has a zero byte, so this is the next name.
 	return r, last == "", nil
 }
 

@@ -153,7 +153,7 @@ type Error struct {
 	Key string
 	// Fields has the fields of the unique index after ErrNotUnique.
 	Fields []string
-	// Rest is the range that finishes a failed Client.DeleteRange. It ends where the Limit ended before any deletion.
+	// Rest is the range that finishes a failed Client.DeleteRange. It spans only the keys that were within the Limit.
 	Rest Range
 	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
 	// Current then describes the key at the time of that request.

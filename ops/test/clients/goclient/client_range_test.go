@@ -120,7 +120,7 @@ func TestDeleteRangeContinues(t *testing.T) {
 }
 
 func TestRestOfAFailedDeleteRangeKeepsToTheLimit(t *testing.T) {
-	for reverse, want := range map[bool][]string{false: {"k4+", "k6"}, true: {"k0", "k1"}} {
+	for reverse, want := range map[bool][]string{false: {"k", "k4+", "k6", "k9"}, true: {"k", "k0", "k1", "k9"}} {
 		// Three pages find the end of the limit, and three more are deleted.
 		for failing := 1; failing <= 6; failing++ {
 			inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
@@ -139,7 +139,15 @@ func TestRestOfAFailedDeleteRangeKeepsToTheLimit(t *testing.T) {
 				if !ok {
 					t.Fatalf("page %d has failed, but the error is %v", failing, err)
 				}
+				arrive := func() {
+					e.put(t, "k", "v")
+					e.put(t, "k9", "v")
+				}
+				if failing > 3 {
+					arrive() // The limit's keys are known, so new keys on either side stay.
+				}
 				second, err := c.DeleteRange(t.Context(), failed.Rest)
+				arrive()
 
 				var left []string
 				for key := range c.Keys(t.Context(), "k") {

@@ -89,7 +89,7 @@ def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: C
     assert (failed.value.count, failed.value.outcome, len(list(db.keys()))) == (1000, "in_doubt", 10)
 
 
-@pytest.mark.parametrize(("reverse", "left"), [(False, ["k1004+"]), (True, ["k0000"])])
+@pytest.mark.parametrize(("reverse", "left"), [(False, ["k", "k1004+", "k9"]), (True, ["k", "k0000", "k9"])])
 def test_rest_of_a_failed_delete_range_keeps_to_the_limit(
     relay: Relay, connect: Connect, db: Client, reverse: bool, left: list[str]
 ) -> None:
@@ -98,6 +98,7 @@ def test_rest_of_a_failed_delete_range_keeps_to_the_limit(
     with pytest.raises(PairDBError) as failed:
         connect(relay.address).delete_range("k", reverse=reverse, limit=1005, timeout=60)
     assert failed.value.rest
+    db.put_many({"k": "", "k9": ""})
     assert (failed.value.count, db.delete_range(**failed.value.rest), list(db.keys())) == (1000, 5, left)
 
 

@@ -86,6 +86,7 @@ export const FIELDS = {
   putMany: { ...transact, ...expiry, consistency },
   delete: remove,
   deleteMany: { ...transact, consistency },
+  deleteRange: { ...transact, consistency },
   "key range": bounds,
   // The coordinator takes a limit of 0 and an empty end for no bound, although both select no key.
   "range of a commit": { ...bounds, limit: positiveLimit },

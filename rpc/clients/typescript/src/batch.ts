@@ -140,14 +140,18 @@ export async function deleteRange(transport: Transport, list: Lister, range: Key
   });
 }
 
-/** Ends a range at the last key within its limit, if any. A limit alone would reach further after each deletion. */
+/** Bounds a range by the keys within its limit, if any. A limit alone would reach further after each deletion. */
 async function narrowToLimit(list: Lister, range: KeyRange): Promise<KeyRange | undefined> {
   if (range.limit === undefined) return range;
+  let first = "";
   let last = "";
-  for await (const key of list(range)) last = key;
+  for await (const key of list(range)) {
+    first ||= key;
+    last = key;
+  }
   if (!last) return undefined;
-  const following = `${last}\x01`; // No key has a zero byte.
-  return range.reverse ? { ...range, start: last } : { ...range, end: following };
+  const [lowest, highest] = range.reverse ? [last, first] : [first, last];
+  return { ...range, start: lowest, end: `${highest}\x01` }; // No key has a zero byte, so this is the next name.
 }
 
 /** Writes some items in one request, and repeats those that fail temporarily. Each failure has its own outcome. */

@@ -169,7 +169,7 @@ export class Client implements Disposable {
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);
-    const deletion = checked("deleteMany", options, arguments[2]);
+    const deletion = checked("deleteRange", options, arguments[2]);
     if (!(bounds.prefix || bounds.start || bounds.end)) throw invalid("deleteRange needs a prefix, a start or an end");
     const list = (keys: KeyRange) => this.keys({ ...keys, signal: deletion.signal, timeout: deletion.timeout });
     return deleteRange(this.#transport, list, bounds, deletion);

@@ -90,7 +90,7 @@ export class PairDBError extends Error {
   declare readonly fields?: readonly string[];
   /** How many keys `patchWhere`, `deleteWhere`, `deleteMany` or `deleteRange` has certainly changed. */
   declare readonly count?: number;
-  /** The range that finishes a failed `deleteRange`. It ends where the limit ended before any deletion. */
+  /** The range that finishes a failed `deleteRange`. It spans only the keys that were within its limit. */
   declare readonly rest?: KeyRange;
   /** The error is the stored response to an earlier request with the same idempotency key. */
   declare readonly duplicate?: boolean;

@@ -82,8 +82,9 @@ for (const reverse of [false, true]) {
       () => assert.fail("the second batch was not refused"),
       (error: PairDBError) => error,
     );
+    await db.putMany({ k: "", k9: "" });
     assert.deepEqual([count, await db.deleteRange(rest!)], [500, 5]);
-    assert.deepEqual(await collect(db.keys()), [keys.at(reverse ? 0 : -1)]);
+    assert.deepEqual(await collect(db.keys()), ["k", keys.at(reverse ? 0 : -1), "k9"]);
   });
 }
 

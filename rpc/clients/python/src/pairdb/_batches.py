@@ -107,16 +107,16 @@ async def delete_range(
 
 
 async def _narrow_to_limit(session: Session, bounds: Range, timeout: Duration | None) -> Range | None:
-    """End a range at the last key within its limit, if any. A limit alone would reach further after each deletion."""
+    """Bound a range by the keys within its limit, if any. A limit alone would reach further after each deletion."""
     if not bounds.limit:
         return bounds
-    last = ""
+    first = last = ""
     async for key in list_keys(session, **vars(bounds), timeout=timeout):
-        last = key
+        first, last = first or key, key
     if not last:
         return None
-    following = last + "\x01"  # No key has a zero byte.
-    return replace(bounds, start=last) if bounds.reverse else replace(bounds, end=following)
+    lowest, highest = (last, first) if bounds.reverse else (first, last)
+    return replace(bounds, start=lowest, end=highest + "\x01")  # No key has a zero byte, so this is the next name.
 
 
 async def _run(

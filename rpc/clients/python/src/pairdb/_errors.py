@@ -29,7 +29,7 @@ class PairDBError(Exception):
     count: int = 0
     """How many keys `patch_where`, `delete_where` or `delete_range` has certainly changed."""
     rest: Mapping[str, Any] | None = None
-    """The arguments that finish a failed `delete_range`. Their range ends where the limit ended before any deletion."""
+    """The arguments that finish a failed `delete_range`. They span only the keys that were within its limit."""
     duplicate: bool = False
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False
