@@ -118,7 +118,7 @@ func (s *Store) check(ctx context.Context) (warnings []string, err error) {
 		warnings = append(warnings, s.opts.obstacles(server)...)
 	})
 	if refused, ok := errors.AsType[*refusedError](err); ok {
-		losses = refused.losses
+		losses = slices.Clone(refused.losses) // The driver gives the same error to other callers.
 	} else if err != nil {
 		return nil, s.unavailable("check settings", err)
 	}
