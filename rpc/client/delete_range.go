@@ -42,7 +42,8 @@ func (c *Client) narrowToLimit(ctx context.Context, r Range) (narrowed Range, em
 		if err != nil {
 			return r, false, err
 		}
-		first, last = cmp.Or(first, entry.Key), entry.Key
+		first = cmp.Or(first, entry.Key)
+		last = entry.Key
 	}
 	if r.Reverse {
 		first, last = last, first

@@ -112,7 +112,8 @@ async def _narrow_to_limit(session: Session, bounds: Range, timeout: Duration | 
         return bounds
     first = last = ""
     async for key in list_keys(session, **vars(bounds), timeout=timeout):
-        first, last = first or key, key
+        first = first or key
+        last = key
     if not last:
         return None
     lowest, highest = (last, first) if bounds.reverse else (first, last)
