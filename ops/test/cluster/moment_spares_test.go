@@ -28,6 +28,7 @@ func afterTheWalk(t *testing.T, req coord.QueryRequest, verify func(*cluster.Clu
 					c.Put(fmt.Sprintf("d/%02d", i), outside)
 				}
 			})})
+			req := req // The subtests run in parallel.
 			req.Tenant = cluster.Tenant
 			req.Where = `[["rank","=",1],["n",">=",0]]`
 			req.MaxVisited = 1000

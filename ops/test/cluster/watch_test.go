@@ -269,14 +269,21 @@ var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: with
 	item.Head.Tombstone = true
 	callDirectly(c, lonely, coord.CallApply, item.Position, coord.Version{Head: item.Head})
 	mirrored := ""
-	watchUntil(c, nil, "the resync ends", func(u coord.WatchUpdate) bool {
+	token := watchUntil(c, nil, "the resync ends", func(u coord.WatchUpdate) bool {
 		for _, k := range u.Keys {
 			mirrored = string(k.Version.Value)
 		}
 		return !u.Resync
 	})
 	lonely.Crash()
-	expect(c, "value in the watch", mirrored, c.Get("k"))
+	outcome := c.Get("k")
+	if mirrored == "v" && outcome == "" { // The delete has spread just after the resync, so the watch owes it.
+		watchUntil(c, token, "the deletion arrives", func(u coord.WatchUpdate) bool {
+			return len(u.Keys) == 1 && !u.Keys[0].Version.HasValue()
+		})
+		return
+	}
+	expect(c, "value in the watch", mirrored, outcome)
 }}
 
 func TestWatch_ResyncAgreesWithFailedDelete(t *testing.T) { resyncOutlivesFailedDelete.run(t) }
