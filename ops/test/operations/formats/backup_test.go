@@ -31,6 +31,10 @@ func TestBackupsAreRestored(t *testing.T) {
 		if hasVersion7(release) {
 			wantVersion7(t, dev)
 		}
+		if hasVersion8(release) {
+			wantPolls(t, dev)
+			wantRestoredRevocation(t, dev.Dial())
+		}
 		wantNewestTerms(t, dev)
 	})
 }

@@ -79,6 +79,10 @@ func (c *thawed) wantEverything() {
 	if hasVersion7(c.release) {
 		wantVersion7(t, c.coordinator)
 	}
+	if hasVersion8(c.release) {
+		wantPolls(t, c.coordinator)
+		wantClosedCopy(t, c.coordinator)
+	}
 	if filepath.Base(c.release) != firstRelease {
 		got := must.Value(c.client.Transact(t.Context(), transactOnce()))(t)
 		if !got.IsDuplicate || string(got.Results[1].Value) != "5" {
@@ -221,15 +225,19 @@ func wantRevocations(t *testing.T, client pb.CoordinatorServiceClient, was obser
 }
 
 // wantStampedKeys checks that a node has its horizon, and still knows which keys it must drop.
-func wantStampedKeys(t *testing.T, node coord.Replica, was observed) {
+func wantStampedKeys(t *testing.T, node coord.Replica, release string, was observed) {
+	want := 2 // a record and a receipt
+	if hasVersion8(release) {
+		want = 1 // A put names its version, and needs no record.
+	}
 	stamped := 0
 	for key := range headsOf(t, node) {
 		if coord.StampOf(key) == coord.Stamp(was.Stamp) {
 			stamped++
 		}
 	}
-	if stamped != 2 {
-		t.Errorf("the node has %d stamped keys, want a record and a receipt", stamped)
+	if stamped != want {
+		t.Errorf("the node has %d stamped keys, want %d", stamped, want)
 	}
 	harness.Eventually(t, harness.StartTimeout, func() error { // The node finds the keyspaces in the background.
 		got := must.Value(coord.Ask(t.Context(), node, coord.Header{}, coord.ForgetRequest{}))(t)
@@ -254,7 +262,7 @@ func TestDataDirectory(t *testing.T) {
 			t.Fatalf("a tombstone, an expired value, a lock or its record is missing: %v", heads)
 		}
 		if was := readJSON[observed](t, filepath.Join(dir, observedFile)); was.Stamp != 0 {
-			wantStampedKeys(t, node, was)
+			wantStampedKeys(t, node, release, was)
 		}
 		if hasVersion5(release) {
 			wantPromise(t, node)

@@ -77,6 +77,7 @@ func (r *recording) record(backups string) {
 	r.writeOthers()
 	r.recordIndex()
 	r.recordVersion7()
+	r.recordPolls()
 	revocation := &pb.RevokeTokensRequest{Subject: revokedSubject}
 	r.observed.RevokedBefore = must.Value(r.client.RevokeTokens(r.Context(), revocation))(r.T).IssuedBefore
 
@@ -99,6 +100,7 @@ func (r *recording) record(backups string) {
 		r.write(inIncrementalBackup)
 	})
 	r.recordVersion4(backups)
+	r.recordClosedCopy()
 	r.writeStamped()
 
 	r.nodes[2].Kill()
@@ -151,7 +153,7 @@ func (r *recording) writeOthers() {
 		&pb.WriteKeyValueRequest{TenantId: tenant, Key: expired, Value: []byte("gone"), TtlSeconds: 1}))(r.T)
 }
 
-// writeStamped leaves a stamped record and a stamped receipt, and waits for the horizon that they cause.
+// writeStamped leaves a named version and a stamped receipt, and waits for the horizon that the receipt causes.
 func (r *recording) writeStamped() {
 	r.observed.Stamp = time.Now().UnixMilli()
 	must.Value(r.client.WriteKeyValue(r.Context(), &pb.WriteKeyValueRequest{

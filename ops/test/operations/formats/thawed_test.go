@@ -163,10 +163,10 @@ func (c *thawed) wantFrozenKeys() {
 
 func allRecords() coord.ScanRequest { return coord.ScanRequest{Span: ring.Everything(), Limit: 1000} }
 
-// openAwake opens the data directory of a node in this process, and gives it an epoch of the newest version.
+// openAwake opens the data directory of a node in this process, and gives it the newest version's last epoch.
 func openAwake(t *testing.T, dir, id string) *pebble.Node {
 	node := must.Value(pebble.OpenNode(pebble.NodeOptions{ID: id, Dir: filepath.Join(dir, id), MinFreeBytes: 1}))(t)
-	newest := coord.Header{Epoch: coord.NewestClusterVersion.FirstEpoch()}
+	newest := coord.Header{Epoch: (coord.NewestClusterVersion + 1).FirstEpoch() - 1}
 	must.Value(coord.Ask(t.Context(), node, newest, allRecords()))(t)
 	return node
 }
