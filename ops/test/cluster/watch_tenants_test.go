@@ -478,7 +478,9 @@ func TestWatch_FewListingsAreUnfinishedAtOnce(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		expect(c, "complete listings", complete, 17)
-		expect(c, "unfinished listings", most, 16)
+		if most > 16 { // It can be fewer, if the first listing ends before the sixteenth begins.
+			c.Fatalf("%d listings are unfinished at once, want at most 16", most)
+		}
 	}}.run(t)
 }
 
