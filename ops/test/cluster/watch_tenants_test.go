@@ -461,6 +461,8 @@ func TestWatch_FewListingsAreUnfinishedAtOnce(t *testing.T) {
 		var mu sync.Mutex
 		var begun, complete, most int
 		listed := map[string]int{}
+		// In virtual time, no listing can end before all others have begun that may.
+		c.Node("n1").Intercept(hooked{Replica: c.Node("n1").Store(), page: func() { time.Sleep(50 * time.Millisecond) }})
 		defer watchTenants(c, allShops(), func(u coord.TenantUpdate) error {
 			mu.Lock()
 			defer mu.Unlock()
@@ -478,9 +480,7 @@ func TestWatch_FewListingsAreUnfinishedAtOnce(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		expect(c, "complete listings", complete, 17)
-		if most > 16 { // It can be fewer, if the first listing ends before the sixteenth begins.
-			c.Fatalf("%d listings are unfinished at once, want at most 16", most)
-		}
+		expect(c, "unfinished listings", most, 16)
 	}}.run(t)
 }
 

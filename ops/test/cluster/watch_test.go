@@ -252,11 +252,11 @@ func TestWatch_SendsADeletionWhoseTombstoneIsCollected(t *testing.T) {
 		c.Until("the tombstone is collected", func() bool {
 			return !slices.ContainsFunc(c.Nodes(), func(n *cluster.Node) bool { return n.Head("k").Timestamp != 0 })
 		})
-		watchUntil(c, token, "the deletion arrives", func(u coord.WatchUpdate) bool {
-			return len(u.Keys) == 1 && !u.Keys[0].Version.HasValue()
-		})
+		watchUntil(c, token, "the deletion arrives", isDeletion)
 	}}.run(t)
 }
+
+func isDeletion(u coord.WatchUpdate) bool { return len(u.Keys) == 1 && !u.Keys[0].Version.HasValue() }
 
 // A delete has reached one replica, which then loses it. A resync in between must agree with the outcome.
 var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: withoutHealing}, func(c *cluster.Cluster) {
@@ -278,9 +278,7 @@ var resyncOutlivesFailedDelete = scenario{cluster.Config{Nodes: 4, Options: with
 	lonely.Crash()
 	outcome := c.Get("k")
 	if mirrored == "v" && outcome == "" { // The delete has spread just after the resync, so the watch owes it.
-		watchUntil(c, token, "the deletion arrives", func(u coord.WatchUpdate) bool {
-			return len(u.Keys) == 1 && !u.Keys[0].Version.HasValue()
-		})
+		watchUntil(c, token, "the deletion arrives", isDeletion)
 		return
 	}
 	expect(c, "value in the watch", mirrored, outcome)
