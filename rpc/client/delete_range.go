@@ -4,18 +4,22 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 )
 
 // DeleteRange lists and deletes a range of any size, and returns the number of keys. The range needs a Prefix, a Start
 // or an End. Unlike StepDeleteRange, DeleteRange is not atomic: keys that are written meanwhile may stay.
-// After an error, more keys than counted may be gone. To finish the work, delete the Rest of the *Error.
+// After an error, more keys than counted may be gone. To finish the work, pass the Rest of the *Error to DeleteMany,
+// or repeat the call if there is none. With a Limit, DeleteRange holds the names of its keys in memory.
 func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err error) {
 	if refusal := r.check(true); refusal != nil {
 		return 0, refusal
 	}
-	r, empty, err := c.narrowToLimit(ctx, r)
-	if err == nil && !empty {
-		deleted, err = c.deletePages(ctx, r)
+	var rest []string
+	if r.limit() > 0 {
+		deleted, rest, err = c.deleteFirst(ctx, r)
+	} else {
+		deleted, err = c.deleteAll(ctx, r)
 	}
 	failed, ok := errors.AsType[*Error](err)
 	if !ok {
@@ -23,7 +27,7 @@ func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err err
 	}
 
 	whole := *failed
-	whole.Rest = r
+	whole.Rest = rest
 	whole.Outcome = cmp.Or(whole.Outcome, NotApplied)
 	if deleted > 0 {
 		whole.Outcome = InDoubt
@@ -31,29 +35,25 @@ func (c *Client) DeleteRange(ctx context.Context, r Range) (deleted int, err err
 	return deleted, &whole
 }
 
-// narrowToLimit bounds a range by the first and the last key within its limit.
-// A limit alone would reach further after each deletion.
-func (c *Client) narrowToLimit(ctx context.Context, r Range) (narrowed Range, empty bool, err error) {
-	if r.limit() == 0 {
-		return r, false, nil
-	}
-	first, last := "", ""
+// deleteFirst chooses all keys before it deletes any, because a limit reaches further after each deletion.
+func (c *Client) deleteFirst(ctx context.Context, r Range) (deleted int, rest []string, err error) {
+	var chosen []string
 	for entry, err := range c.List(ctx, r.listing()) {
 		if err != nil {
-			return r, false, err
+			return 0, nil, err
 		}
-		first = cmp.Or(first, entry.Key)
-		last = entry.Key
+		chosen = append(chosen, entry.Key)
 	}
-	if r.Reverse {
-		first, last = last, first
+	for batch := range slices.Chunk(chosen, keysPerPage) {
+		if err := c.DeleteMany(ctx, batch); err != nil {
+			return deleted, chosen[deleted:], err
+		}
+		deleted += len(batch)
 	}
-	r.Start = first
-	r.End = last + "\x01" // No key has a zero byte, so this is the next name.
-	return r, last == "", nil
+	return deleted, nil, nil
 }
 
-func (c *Client) deletePages(ctx context.Context, r Range) (int, error) {
+func (c *Client) deleteAll(ctx context.Context, r Range) (int, error) {
 	for page := (keysPage{request: r.listing(), pageKeys: keysPerPage}); ; {
 		if failed := page.fetch(ctx, c); failed != nil {
 			return page.listed, failed
@@ -62,7 +62,7 @@ func (c *Client) deletePages(ctx context.Context, r Range) (int, error) {
 			return page.listed, err
 		}
 		page.listed += len(page.response.Keys)
-		if page.response.NextPageToken == "" || (r.limit() > 0 && page.listed >= r.limit()) {
+		if page.response.NextPageToken == "" {
 			return page.listed, nil
 		}
 	}

@@ -153,8 +153,8 @@ type Error struct {
 	Key string
 	// Fields has the fields of the unique index after ErrNotUnique.
 	Fields []string
-	// Rest is the range that finishes a failed Client.DeleteRange. It spans only the keys that were within the Limit.
-	Rest Range
+	// Rest has the keys that a failed Client.DeleteRange has chosen by its Limit, and that may still exist.
+	Rest []string
 	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
 	// Current then describes the key at the time of that request.
 	Duplicate bool

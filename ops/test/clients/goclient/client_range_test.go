@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/ops/test/support/tier"
 	"github.com/pairdb/coordinator/rpc/client"
 )
@@ -119,46 +121,59 @@ func TestDeleteRangeContinues(t *testing.T) {
 	})
 }
 
-func TestRestOfAFailedDeleteRangeKeepsToTheLimit(t *testing.T) {
-	for reverse, want := range map[bool][]string{false: {"k", "k4+", "k6", "k9"}, true: {"k", "k0", "k1", "k9"}} {
-		// Three pages find the end of the limit, and three more are deleted.
-		for failing := 1; failing <= 6; failing++ {
-			inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
-				l := &listings{engine: e}
-				c := inMemory(t, l)
-				for _, key := range []string{"k0", "k1", "k2", "k3", "k4", "k4+", "k6"} {
-					e.put(t, key, "v")
+func TestRestOfAFailedDeleteRangeHasOnlyTheChosenKeys(t *testing.T) {
+	for reverse, beyond := range map[bool]string{false: "k1005", true: "k0000"} {
+		inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+			for i := range 1006 {
+				e.put(t, fmt.Sprintf("k%04d", i), "v")
+			}
+			var refusing atomic.Bool
+			refusing.Store(true)
+			inSecondBatch := map[bool]string{false: "k1002", true: "k0002"}[reverse]
+			e.before = func(_, _ bool, key string) error {
+				if refusing.Load() && key == inSecondBatch {
+					return &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrTenantNotFound}
 				}
-				l.reset(func(n int, r *coord.KeysRequest) error {
-					r.Limit = min(r.Limit, 2)
-					return map[int]error{failing: coord.ErrTenantNotFound}[n]
-				})
+				return nil
+			}
+			n, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Reverse: reverse, Limit: 1005})
+			failed, ok := errors.AsType[*client.Error](err)
+			if !ok || n != 1000 || len(failed.Rest) != 5 {
+				t.Fatalf("%d, %#v, want 1000 and a rest of 5", n, err)
+			}
 
-				first, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Reverse: reverse, Limit: 5})
-				failed, ok := errors.AsType[*client.Error](err)
-				if !ok {
-					t.Fatalf("page %d has failed, but the error is %v", failing, err)
-				}
-				arrive := func() {
-					e.put(t, "k", "v")
-					e.put(t, "k9", "v")
-				}
-				if failing > 3 {
-					arrive() // The limit's keys are known, so new keys on either side stay.
-				}
-				second, err := c.DeleteRange(t.Context(), failed.Rest)
-				arrive()
-
-				var left []string
-				for key := range c.Keys(t.Context(), "k") {
-					left = append(left, key)
-				}
-				if err != nil || first+second != 5 || !slices.Equal(left, want) {
-					t.Errorf("page %d: %d + %d, %v, left %q, want %q", failing, first, second, err, left, want)
-				}
-			})
-		}
+			refusing.Store(false)
+			later := inSecondBatch + "+"
+			e.put(t, later, "v")
+			must.Succeed(t, c.DeleteMany(t.Context(), failed.Rest))
+			var left []string
+			for key := range c.Keys(t.Context(), "k") {
+				left = append(left, key)
+			}
+			if want := []string{min(later, beyond), max(later, beyond)}; !slices.Equal(left, want) {
+				t.Errorf("%q are left, want %q", left, want)
+			}
+		})
 	}
+}
+
+func TestDeleteRangeWhoseListingFailsHasNoRest(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
+		l := &listings{engine: e}
+		c := inMemory(t, l)
+		for i := range 5 {
+			e.put(t, fmt.Sprint("k", i), "v")
+		}
+		l.reset(func(n int, r *coord.KeysRequest) error {
+			r.Limit = 2
+			return map[int]error{2: coord.ErrTenantNotFound}[n]
+		})
+		n, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Limit: 4})
+		failed, ok := errors.AsType[*client.Error](err)
+		if !ok || n != 0 || failed.Outcome != client.NotApplied || failed.Rest != nil {
+			t.Errorf("%d, %#v", n, err)
+		}
+	})
 }
 
 func TestRangesOnTheCommandLine(t *testing.T) {

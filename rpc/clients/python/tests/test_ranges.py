@@ -89,22 +89,27 @@ def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: C
     assert (failed.value.count, failed.value.outcome, len(list(db.keys()))) == (1000, "in_doubt", 10)
 
 
-@pytest.mark.parametrize(("reverse", "left"), [(False, ["k", "k1004+", "k9"]), (True, ["k", "k0000", "k9"])])
-def test_rest_of_a_failed_delete_range_keeps_to_the_limit(
-    relay: Relay, connect: Connect, db: Client, reverse: bool, left: list[str]
+@pytest.mark.parametrize(("reverse", "beyond"), [(False, "k1005"), (True, "k0000")])
+def test_rest_of_a_failed_delete_range_has_only_the_chosen_keys(
+    relay: Relay, connect: Connect, db: Client, reverse: bool, beyond: str
 ) -> None:
-    db.put_many({f"k{i:04}": "" for i in range(1005)} | {"k1004+": ""}, timeout=60)
+    db.put_many({f"k{i:04}": "" for i in range(1006)}, timeout=60)
     refuse_second_batch(relay)
     with pytest.raises(PairDBError) as failed:
         connect(relay.address).delete_range("k", reverse=reverse, limit=1005, timeout=60)
-    assert failed.value.rest
-    db.put_many({"k": "", "k9": ""})
-    assert (failed.value.count, db.delete_range(**failed.value.rest), list(db.keys())) == (1000, 5, left)
+
+    later = ["k0002+", "k1002+"]
+    db.put_many(dict.fromkeys(later, ""))
+    db.delete_many(failed.value.rest)
+    assert (failed.value.count, len(failed.value.rest), list(db.keys())) == (1000, 5, sorted([*later, beyond]))
 
 
-def test_limit_of_delete_range_may_end_at_the_longest_key(db: Client) -> None:
-    db.put_many({"k" * 1024: "", "kl": ""})
-    assert (db.delete_range("k", limit=1), list(db.keys())) == (1, ["kl"])
+def test_delete_range_whose_listing_fails_has_no_rest(relay: Relay, connect: Connect, db: Client) -> None:
+    db.put_many({f"k{i:04}": "" for i in range(1006)}, timeout=60)
+    relay.requests = lambda data: data.replace(b"/keys?", b"/kegs?") if relay.sent.count(b"/keys?") > 1 else data
+    with pytest.raises(PairDBError) as failed:
+        connect(relay.address).delete_range("k", limit=1005, timeout=60)
+    assert (failed.value.outcome, failed.value.rest, len(list(db.keys()))) == ("not_applied", [], 1006)
 
 
 @pytest.mark.parametrize("reverse", [False, True])

@@ -1,7 +1,6 @@
 import { expect, ITERABLE, PAIR } from "./arguments.js";
 import { amend, BatchError, hasReason, PairDBError } from "./errors.js";
 import { type Attempt, readJson, rejectionOf, type Reply, type Request } from "./http.js";
-import type { KeyRange } from "./key-range.js";
 import { defaultLevel, put } from "./keys.js";
 import type { Expiry, Idempotence, KeyOptions } from "./options.js";
 import type { SendOptions, Transport } from "./transport.js";
@@ -11,7 +10,6 @@ export type PutManyOptions = KeyOptions & Expiry & Idempotence;
 export type DeleteManyOptions = KeyOptions & Idempotence;
 
 type Item = { key: string; [field: string]: unknown };
-type Lister = (range: KeyRange) => AsyncIterable<string>;
 type Failures = Map<string, PairDBError>;
 
 // The most keys in one request. With the longest keys, a request of deletions stays below the default limit of nginx.
@@ -126,32 +124,18 @@ export async function deleteMany(
   }
 }
 
-/** Deletes the keys that `list` finds in a range, and returns their number. */
-export async function deleteRange(transport: Transport, list: Lister, range: KeyRange, options: DeleteManyOptions) {
-  let rest = range;
+/** Is like `deleteMany`, but lists all keys first, because a limit reaches further after each deletion. */
+export async function deleteFirst(transport: Transport, listing: AsyncIterable<string>, options: DeleteManyOptions) {
+  let chosen: string[] = [];
   async function* keys(): AsyncIterable<string> {
-    const narrowed = await narrowToLimit(list, range);
-    if (!narrowed) return;
-    rest = narrowed;
-    yield* list(rest);
+    chosen = await Array.fromAsync(listing);
+    yield* chosen;
   }
   return deleteMany(transport, keys(), options).catch((error: unknown) => {
-    throw amend(expected(error), { rest });
+    const { count = 0 } = expected(error);
+    const inWholeBatches = count - (count % DELETES);
+    throw chosen.length > 0 ? amend(expected(error), { rest: chosen.slice(inWholeBatches) }) : error;
   });
-}
-
-/** Bounds a range by the keys within its limit, if any. A limit alone would reach further after each deletion. */
-async function narrowToLimit(list: Lister, range: KeyRange): Promise<KeyRange | undefined> {
-  if (range.limit === undefined) return range;
-  let first = "";
-  let last = "";
-  for await (const key of list(range)) {
-    first ||= key;
-    last = key;
-  }
-  if (!last) return undefined;
-  const [lowest, highest] = range.reverse ? [last, first] : [first, last];
-  return { ...range, start: lowest, end: `${highest}\x01` }; // No key has a zero byte, so this is the next name.
 }
 
 /** Writes some items in one request, and repeats those that fail temporarily. Each failure has its own outcome. */

@@ -1,6 +1,6 @@
 import { type Aggregate, aggregate, type AggregateOptions, type CountByOptions, type Group } from "./aggregate.js";
 import { checked, checkedDeletion, expect, FIELD_LIST, FUNCTION, ITERABLE, TENANT } from "./arguments.js";
-import { deleteMany, type DeleteManyOptions, deleteRange, getMany, putMany, type PutManyOptions } from "./batch.js";
+import { deleteFirst, deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
 import { brand } from "./brand.js";
 import { type Changed, deleteWhere, type DeleteWhereOptions, patchWhere, type PatchWhereOptions } from "./change.js";
 import { commit, type Committed, increment, type IncrementOptions, type Program } from "./commit.js";
@@ -165,14 +165,16 @@ export class Client implements Disposable {
   /**
    * Lists and deletes a range of any size, and returns the number of keys. Unlike the step `deleteRange`, this is not
    * atomic: keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone.
-   * To finish the work, call `deleteRange(error.rest)`, because a `limit` would count anew.
+   * To finish the work, call `deleteMany(error.rest)`, or repeat the call if there is no `rest`. With a `limit`, the
+   * call holds the names of its keys in memory.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);
     const deletion = checked("deleteRange", options, arguments[2]);
     if (!(bounds.prefix || bounds.start || bounds.end)) throw invalid("deleteRange needs a prefix, a start or an end");
-    const list = (keys: KeyRange) => this.keys({ ...keys, signal: deletion.signal, timeout: deletion.timeout });
-    return deleteRange(this.#transport, list, bounds, deletion);
+    const listing = this.keys({ ...bounds, signal: deletion.signal, timeout: deletion.timeout });
+    if (bounds.limit) return deleteFirst(this.#transport, listing, deletion);
+    return deleteMany(this.#transport, listing, deletion);
   }
 
   /**

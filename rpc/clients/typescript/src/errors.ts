@@ -1,5 +1,4 @@
 import { brand } from "./brand.js";
-import type { KeyRange } from "./key-range.js";
 
 /**
  * Whether a failed write has had no effect and never will, or may take effect at most once.
@@ -90,8 +89,8 @@ export class PairDBError extends Error {
   declare readonly fields?: readonly string[];
   /** How many keys `patchWhere`, `deleteWhere`, `deleteMany` or `deleteRange` has certainly changed. */
   declare readonly count?: number;
-  /** The range that finishes a failed `deleteRange`. It spans only the keys that were within its limit. */
-  declare readonly rest?: KeyRange;
+  /** The keys that a failed `deleteRange` has chosen by its `limit`, and that may still exist. */
+  declare readonly rest?: readonly string[];
   /** The error is the stored response to an earlier request with the same idempotency key. */
   declare readonly duplicate?: boolean;
 

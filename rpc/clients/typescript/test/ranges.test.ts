@@ -70,21 +70,26 @@ test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
 });
 
 for (const reverse of [false, true]) {
-  test(`the rest of a failed deleteRange keeps to the limit, ${reverse ? "in reverse" : "forwards"}`, async () => {
-    const keys = [...Array.from({ length: 505 }, (_, i) => `k${1000 + i}`), "k1504+"];
+  test(`the rest of a failed deleteRange has its keys, ${reverse ? "in reverse" : "forwards"}`, async () => {
+    const keys = Array.from({ length: 506 }, (_, i) => `k${1000 + i}`);
     await db.putMany(keys.map((key) => [key, ""] as const));
     let batches = 0;
-    const { client } = proxied((pass, { url }) =>
-      url.endsWith("batch/write") && ++batches === 2 ? new Response("", { status: 400 }) : pass(),
-    );
+    const { client } = proxied((pass, request) => {
+      // The first key of the second batch becomes invalid, and the others are deleted.
+      if (request.url.endsWith("batch/write") && ++batches === 2) {
+        request.body = Buffer.from(String(request.body).replace(/"k1\d+"/, '""'));
+      }
+      return pass();
+    });
     const deletion = client.deleteRange({ prefix: "k", reverse, limit: 505 }, { timeout: 60_000 });
     const { count, rest } = await deletion.then(
-      () => assert.fail("the second batch was not refused"),
+      () => assert.fail("no key was refused"),
       (error: PairDBError) => error,
     );
-    await db.putMany({ k: "", k9: "" });
-    assert.deepEqual([count, await db.deleteRange(rest!)], [500, 5]);
-    assert.deepEqual(await collect(db.keys()), ["k", keys.at(reverse ? 0 : -1), "k9"]);
+    await db.putMany({ "k1002+": "", "k1502+": "" });
+    await db.deleteMany(rest!);
+    assert.deepEqual([count, rest!.length], [504, 5]);
+    assert.deepEqual(await collect(db.keys()), ["k1002+", "k1502+", keys.at(reverse ? 0 : -1)].toSorted());
   });
 }
 

@@ -1,8 +1,7 @@
 """Reads and writes of many keys."""
 
 import copy
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import partial
 from time import monotonic
 from typing import Any
@@ -79,45 +78,48 @@ async def delete_range(
     """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
 
     Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. An error has the `count`
-    of the keys that are certainly gone. To finish the work, call `delete_range(**error.rest)`, because `limit` would
-    count anew. Zero and empty arguments are refused as in DeleteRange.
+    of the keys that are certainly gone. To finish the work, call `delete_many(error.rest)`, or repeat the call if
+    `rest` is empty. With a `limit`, the call holds the names of its keys in memory. Zero and empty arguments are
+    refused as in DeleteRange.
     """
     bounds = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
     bounds._check(deletes=True)
     if not (prefix or start or end):
         raise InvalidRequest("the range to delete has all keys, want a prefix, a start or an end")
-    deleted, page = 0, []
+    deleted = 0
+    chosen: list[str] = []
+
+    async def delete(keys: list[str]) -> None:
+        nonlocal deleted
+        for at in range(0, len(keys), _MAX_ITEMS):
+            batch = keys[at : at + _MAX_ITEMS]
+            await delete_many(session, batch, idempotent=idempotent, timeout=timeout)
+            deleted += len(batch)
+
+    listing = list_keys(session, **vars(bounds), timeout=timeout)
     try:
-        narrowed = await _narrow_to_limit(session, bounds, timeout)
-        if not narrowed:
-            return 0
-        bounds = narrowed
-        async for key in list_keys(session, **vars(bounds), timeout=timeout):
-            page.append(key)
-            if len(page) == _MAX_ITEMS:
-                await delete_many(session, page, idempotent=idempotent, timeout=timeout)
-                deleted, page = deleted + len(page), []
-        await delete_many(session, page, idempotent=idempotent, timeout=timeout)
+        if limit:  # It would reach further after each deletion, so all keys are chosen first.
+            chosen = [key async for key in listing]
+            await delete(chosen)
+        else:
+            async for page in _pages(listing):
+                await delete(page)
     except PairDBError as error:
         error.count = deleted + (len(error.results) if isinstance(error, ManyError) else 0)
         error.outcome = "in_doubt" if deleted else error.outcome or "not_applied"
-        error.rest = {name: value for name, value in vars(bounds).items() if value}
+        error.rest = chosen[deleted:]
         raise
-    return deleted + len(page)
+    return deleted
 
 
-async def _narrow_to_limit(session: Session, bounds: Range, timeout: Duration | None) -> Range | None:
-    """Bound a range by the keys within its limit, if any. A limit alone would reach further after each deletion."""
-    if not bounds.limit:
-        return bounds
-    first = last = ""
-    async for key in list_keys(session, **vars(bounds), timeout=timeout):
-        first = first or key
-        last = key
-    if not last:
-        return None
-    lowest, highest = (last, first) if bounds.reverse else (first, last)
-    return replace(bounds, start=lowest, end=highest + "\x01")  # No key has a zero byte, so this is the next name.
+async def _pages(keys: AsyncIterator[str]) -> AsyncIterator[list[str]]:
+    page = []
+    async for key in keys:
+        page.append(key)
+        if len(page) == _MAX_ITEMS:
+            yield page
+            page = []
+    yield page
 
 
 async def _run(

@@ -1,6 +1,6 @@
 """The exceptions. Each reason that an application may want to handle has a class."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Literal
 
 Outcome = Literal["not_applied", "in_doubt", "applied"]
@@ -28,8 +28,8 @@ class PairDBError(Exception):
     """The key of that step, if it comes from the function of `transact`. With NotUnique, the refused key."""
     count: int = 0
     """How many keys `patch_where`, `delete_where` or `delete_range` has certainly changed."""
-    rest: Mapping[str, Any] | None = None
-    """The arguments that finish a failed `delete_range`. They span only the keys that were within its limit."""
+    rest: Sequence[str] = ()
+    """The keys that a failed `delete_range` has chosen by its `limit`, and that may still exist."""
     duplicate: bool = False
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False
