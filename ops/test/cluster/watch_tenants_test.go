@@ -461,8 +461,9 @@ func TestWatch_FewListingsAreUnfinishedAtOnce(t *testing.T) {
 		var mu sync.Mutex
 		var begun, complete, most int
 		listed := map[string]int{}
-		// In virtual time, no listing can end before all others have begun that may.
-		c.Node("n1").Intercept(hooked{Replica: c.Node("n1").Store(), page: func() { time.Sleep(50 * time.Millisecond) }})
+		// With slow pages, every listing that has a permit begins before the first one ends.
+		node := c.Node("n1")
+		node.Intercept(hooked{Replica: node.Store(), page: func() { time.Sleep(50 * time.Millisecond) }})
 		defer watchTenants(c, allShops(), func(u coord.TenantUpdate) error {
 			mu.Lock()
 			defer mu.Unlock()

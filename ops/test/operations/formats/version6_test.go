@@ -28,11 +28,16 @@ func wantIndex(t *testing.T, coordinator *harness.Process) {
 		q := client.Query{
 			Prefix: indexedPrefix, Where: client.Where{"state": state}, OrderBy: []string{"rank"}, Limit: 10,
 		}
-		page, _, err := db.QueryPage(t.Context(), q, "")
-		must.Succeed(t, err)
-		named := func(e client.Entry, name string) bool { return e.Key == indexedPrefix+name }
-		if !slices.EqualFunc(page, want, named) {
-			t.Errorf("the %s documents are %v, want %q", state, page, want)
-		}
+		wantPage(t, db, q, want...)
+	}
+}
+
+// wantPage checks the keys of a query's first page, without its prefix.
+func wantPage(t *testing.T, db *client.Client, q client.Query, want ...string) {
+	page, _, err := db.QueryPage(t.Context(), q, "")
+	must.Succeed(t, err)
+	named := func(e client.Entry, name string) bool { return e.Key == q.Prefix+name }
+	if !slices.EqualFunc(page, want, named) {
+		t.Errorf("%q with %v has %v, want %q", q.Prefix, q.Where, page, want)
 	}
 }

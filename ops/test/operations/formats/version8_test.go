@@ -30,12 +30,7 @@ const closedCopy = "closed-copy"
 func wantPolls(t *testing.T, coordinator *harness.Process) {
 	db := coordinator.Client(client.Options{Tenant: tenant})
 	q := client.Query{Prefix: pollPrefix, Where: client.Where{pollTitle: "été"}, OrderBy: []string{pollVote}, Limit: 10}
-	page, _, err := db.QueryPage(t.Context(), q, "")
-	must.Succeed(t, err)
-	named := func(e client.Entry, name string) bool { return e.Key == pollPrefix+name }
-	if want := []string{"morning", "evening"}; !slices.EqualFunc(page, want, named) {
-		t.Errorf("the polls are %v, want %q", page, want)
-	}
+	wantPage(t, db, q, "morning", "evening")
 }
 
 // wantClosedCopy checks that the tenant knows its origin, and serves its keys only after it is opened.
