@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 )
 
@@ -46,7 +47,12 @@ func (c *Client) deleteFirst(ctx context.Context, r Range) (deleted int, rest []
 	}
 	for batch := range slices.Chunk(chosen, keysPerPage) {
 		if err := c.DeleteMany(ctx, batch); err != nil {
-			return deleted, chosen[deleted:], err
+			failed := batch
+			if some, ok := errors.AsType[*ManyError](err); ok {
+				failed = slices.Sorted(maps.Keys(some.Failed))
+			}
+			rest = slices.Concat(failed, chosen[deleted+len(batch):])
+			return len(chosen) - len(rest), rest, err
 		}
 		deleted += len(batch)
 	}

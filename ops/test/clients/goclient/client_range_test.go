@@ -129,21 +129,20 @@ func TestRestOfAFailedDeleteRangeHasOnlyTheChosenKeys(t *testing.T) {
 			}
 			var refusing atomic.Bool
 			refusing.Store(true)
-			inSecondBatch := map[bool]string{false: "k1002", true: "k0002"}[reverse]
 			e.before = func(_, _ bool, key string) error {
-				if refusing.Load() && key == inSecondBatch {
+				if refusing.Load() && key == "k0500" {
 					return &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrTenantNotFound}
 				}
 				return nil
 			}
 			n, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Reverse: reverse, Limit: 1005})
 			failed, ok := errors.AsType[*client.Error](err)
-			if !ok || n != 1000 || len(failed.Rest) != 5 {
-				t.Fatalf("%d, %#v, want 1000 and a rest of 5", n, err)
+			if !ok || n != 999 || len(failed.Rest) != 6 {
+				t.Fatalf("%d, %#v, want 999, and as the rest the refused key and the second batch", n, err)
 			}
 
 			refusing.Store(false)
-			later := inSecondBatch + "+"
+			const later = "k0501"
 			e.put(t, later, "v")
 			must.Succeed(t, c.DeleteMany(t.Context(), failed.Rest))
 			var left []string

@@ -104,6 +104,14 @@ def test_rest_of_a_failed_delete_range_has_only_the_chosen_keys(
     assert (failed.value.count, len(failed.value.rest), list(db.keys())) == (1000, 5, sorted([*later, beyond]))
 
 
+def test_rest_lacks_the_deleted_keys_of_a_failed_batch(relay: Relay, connect: Connect, db: Client) -> None:
+    db.put_many(dict.fromkeys(["k1", "k2", "k3", "k4"], ""))
+    relay.requests = lambda data: data.replace(b'"k2"', b'""  ')
+    with pytest.raises(PairDBError) as failed:
+        connect(relay.address).delete_range("k", limit=3)
+    assert (failed.value.count, failed.value.rest, list(db.keys())) == (2, ["k2"], ["k2", "k4"])
+
+
 def test_delete_range_whose_listing_fails_has_no_rest(relay: Relay, connect: Connect, db: Client) -> None:
     db.put_many({f"k{i:04}": "" for i in range(1006)}, timeout=60)
     relay.requests = lambda data: data.replace(b"/keys?", b"/kegs?") if relay.sent.count(b"/keys?") > 1 else data

@@ -99,20 +99,24 @@ async function putEach(transport: Transport, batch: [string, Buffer][], options:
   return failures;
 }
 
-/** Deletes keys in batches, and returns their number. The first lasting failure ends the call. */
+/** Deletes keys in batches, and returns their number. The first batch with lasting failures ends the call. */
 export async function deleteMany(
   transport: Transport,
   keys: Iterable<string> | AsyncIterable<string>,
   options: DeleteManyOptions,
+  onFailures?: (failures: Failures) => void,
 ) {
   const { consistency = transport.consistency } = options;
   let deleted = 0;
   const pending: Item[] = [];
   async function flush(): Promise<void> {
     const batch = pending.splice(0);
-    const errors = [...(await writeBatch(transport, batch, { ...options, consistency })).values()];
-    deleted += batch.length - errors.length;
-    if (errors.length > 0) throw errors.find((error) => error.outcome === "in_doubt") ?? errors[0]!;
+    const failures = await writeBatch(transport, batch, { ...options, consistency });
+    deleted += batch.length - failures.size;
+    if (failures.size === 0) return;
+    onFailures?.(failures);
+    const errors = [...failures.values()];
+    throw errors.find((error) => error.outcome === "in_doubt") ?? errors[0]!;
   }
   try {
     for await (const key of keys) if (pending.push({ key, delete: true }) === DELETES) await flush();
@@ -131,10 +135,12 @@ export async function deleteFirst(transport: Transport, listing: AsyncIterable<s
     chosen = await Array.fromAsync(listing);
     yield* chosen;
   }
-  return deleteMany(transport, keys(), options).catch((error: unknown) => {
+  let failed: string[] = [];
+  const noteFailures = (failures: Failures) => void (failed = [...failures.keys()]);
+  return deleteMany(transport, keys(), options, noteFailures).catch((error: unknown) => {
     const { count = 0 } = expected(error);
-    const inWholeBatches = count - (count % DELETES);
-    throw chosen.length > 0 ? amend(expected(error), { rest: chosen.slice(inWholeBatches) }) : error;
+    const rest = failed.concat(chosen.slice(count + failed.length));
+    throw rest.length > 0 ? amend(expected(error), { rest }) : error;
   });
 }
 

@@ -165,8 +165,8 @@ export class Client implements Disposable {
   /**
    * Lists and deletes a range of any size, and returns the number of keys. Unlike the step `deleteRange`, this is not
    * atomic: keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone.
-   * To finish the work, call `deleteMany(error.rest)`, or repeat the call if there is no `rest`. With a `limit`, the
-   * call holds the names of its keys in memory.
+   * If the error has a `rest`, pass it to `deleteMany`, and otherwise repeat the call. With a `limit`, the call
+   * holds the names of its keys in memory.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);

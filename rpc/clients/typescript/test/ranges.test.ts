@@ -75,8 +75,8 @@ for (const reverse of [false, true]) {
     await db.putMany(keys.map((key) => [key, ""] as const));
     let batches = 0;
     const { client } = proxied((pass, request) => {
-      // The first key of the second batch becomes invalid, and the others are deleted.
-      if (request.url.endsWith("batch/write") && ++batches === 2) {
+      // The first key becomes invalid. The others of its batch are deleted, and the second batch is not sent.
+      if (request.url.endsWith("batch/write") && ++batches === 1) {
         request.body = Buffer.from(String(request.body).replace(/"k1\d+"/, '""'));
       }
       return pass();
@@ -88,7 +88,7 @@ for (const reverse of [false, true]) {
     );
     await db.putMany({ "k1002+": "", "k1502+": "" });
     await db.deleteMany(rest!);
-    assert.deepEqual([count, rest!.length], [504, 5]);
+    assert.deepEqual([count, rest!.length], [499, 6]);
     assert.deepEqual(await collect(db.keys()), ["k1002+", "k1502+", keys.at(reverse ? 0 : -1)].toSorted());
   });
 }

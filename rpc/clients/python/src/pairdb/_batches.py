@@ -105,9 +105,10 @@ async def delete_range(
             async for page in _pages(listing):
                 await delete(page)
     except PairDBError as error:
-        error.count = deleted + (len(error.results) if isinstance(error, ManyError) else 0)
+        also_gone = error.results if isinstance(error, ManyError) else {}
+        error.count = deleted + len(also_gone)
         error.outcome = "in_doubt" if deleted else error.outcome or "not_applied"
-        error.rest = chosen[deleted:]
+        error.rest = [key for key in chosen[deleted:] if key not in also_gone]
         raise
     return deleted
 
