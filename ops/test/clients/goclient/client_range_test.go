@@ -1,6 +1,7 @@
 package goclient
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -96,17 +97,26 @@ func TestCacheSeesOwnRangeDeletion(t *testing.T) {
 	})
 }
 
+// withFailingPages stores seven keys, and returns a client that lists two at a time. The given pages fail.
+func withFailingPages(t *testing.T, e *engine, failing ...int) *client.Client {
+	l := &listings{engine: e}
+	c := inMemory(t, l)
+	for i := range 7 {
+		e.put(t, fmt.Sprint("k", i), "v")
+	}
+	l.reset(func(n int, r *coord.KeysRequest) error {
+		r.Limit = 2
+		if slices.Contains(failing, n) {
+			return coord.ErrTenantNotFound
+		}
+		return nil
+	})
+	return c
+}
+
 func TestDeleteRangeContinues(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
-		l := &listings{engine: e}
-		c := inMemory(t, l)
-		for i := range 7 {
-			e.put(t, fmt.Sprint("k", i), "v")
-		}
-		l.reset(func(n int, r *coord.KeysRequest) error {
-			r.Limit = 2
-			return map[int]error{1: coord.ErrTenantNotFound, 3: coord.ErrTenantNotFound}[n]
-		})
+		c := withFailingPages(t, e, 1, 3)
 		if _, err := c.DeleteRange(t.Context(), client.Range{Limit: 1}); !errors.Is(err, client.ErrInvalidRequest) {
 			t.Errorf("without bounds: %v", err)
 		}
@@ -156,17 +166,29 @@ func TestRestOfAFailedDeleteRangeHasOnlyTheChosenKeys(t *testing.T) {
 	}
 }
 
+func TestCanceledDeleteRangeHasItsRest(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
+		for i := range 1006 {
+			e.put(t, fmt.Sprintf("k%04d", i), "v")
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		e.before = func(_, _ bool, key string) error {
+			if key == "k0999" {
+				cancel()
+			}
+			return nil
+		}
+		n, err := c.DeleteRange(ctx, client.Range{Prefix: "k", Limit: 1005})
+		failed, ok := errors.AsType[*client.Error](err)
+		if !ok || !errors.Is(err, context.Canceled) || n+len(failed.Rest) != 1005 {
+			t.Errorf("%d, %#v", n, err)
+		}
+	})
+}
+
 func TestDeleteRangeWhoseListingFailsHasNoRest(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
-		l := &listings{engine: e}
-		c := inMemory(t, l)
-		for i := range 5 {
-			e.put(t, fmt.Sprint("k", i), "v")
-		}
-		l.reset(func(n int, r *coord.KeysRequest) error {
-			r.Limit = 2
-			return map[int]error{2: coord.ErrTenantNotFound}[n]
-		})
+		c := withFailingPages(t, e, 2)
 		n, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Limit: 4})
 		failed, ok := errors.AsType[*client.Error](err)
 		if !ok || n != 0 || failed.Outcome != client.NotApplied || failed.Rest != nil {
