@@ -136,7 +136,9 @@ export async function deleteFirst(transport: Transport, listing: AsyncIterable<s
     yield* chosen;
   }
   let failed: string[] = [];
-  const noteFailures = (failures: Failures) => void (failed = [...failures.keys()]);
+  function noteFailures(failures: Failures): void {
+    failed = [...failures.keys()];
+  }
   return deleteMany(transport, keys(), options, noteFailures).catch((error: unknown) => {
     const { count = 0 } = expected(error);
     const rest = failed.concat(chosen.slice(count + failed.length));
