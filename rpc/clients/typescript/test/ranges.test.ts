@@ -93,6 +93,17 @@ for (const reverse of [false, true]) {
   });
 }
 
+test("a deleteRange whose listing fails has no rest", async () => {
+  await db.putMany(Array.from({ length: 1006 }, (_, i) => [`k${1000 + i}`, ""] as const));
+  let pages = 0;
+  const { client } = proxied((pass, { url }) =>
+    url.includes("/keys?") && ++pages === 2 ? new Response("", { status: 400 }) : pass(),
+  );
+  const deletion = client.deleteRange({ prefix: "k", limit: 1005 }, { timeout: 60_000 });
+  await assert.rejects(deletion, ({ outcome, rest }: PairDBError) => outcome === "not_applied" && rest === undefined);
+  assert.equal((await collect(db.keys())).length, 1006);
+});
+
 test("the limit of a range may exceed 32 bits", async () => {
   await db.put("a", "");
   assert.deepEqual(await collect(db.keys({ atomic: true, limit: Number.MAX_SAFE_INTEGER })), ["a"]);
