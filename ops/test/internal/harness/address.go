@@ -19,6 +19,16 @@ func FreeAddress(t *testing.T) string {
 	return l.Addr().String()
 }
 
+// reserve is like Reserve, until the test ends.
+func reserve(t *testing.T, address string) {
+	release, err := Reserve(address)
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	t.Cleanup(release)
+}
+
 // SplitAddress splits HOST:PORT.
 func SplitAddress(t *testing.T, address string) (host string, port int32) {
 	t.Helper()

@@ -2,7 +2,5 @@
 
 package harness
 
-import "testing"
-
-// reserve does nothing, because only Linux lets a server listen on a port that is bound.
-func reserve(*testing.T, string) {}
+// Reserve does nothing, because only Linux lets a server listen on a port that is bound.
+func Reserve(string) (release func(), err error) { return func() {}, nil }

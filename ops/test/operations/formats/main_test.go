@@ -6,6 +6,7 @@ package formats
 import (
 	"archive/zip"
 	"encoding/json"
+	"log"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,7 +22,12 @@ const releases = "../../../../testdata/releases"
 // firstRelease has cluster version 1, and so lacks the cluster store, snapshots and receipts that outlast a day.
 const firstRelease = "0.1.0"
 
-func TestMain(m *testing.M) { os.Exit(harness.Main(m)) }
+func TestMain(m *testing.M) {
+	if err := reserveFrozenAddresses(); err != nil {
+		log.Fatal(err)
+	}
+	os.Exit(harness.Main(m))
+}
 
 // eachRelease runs a test with the directory of each release, except those named. The quick tier has the first
 // release and the last two.
