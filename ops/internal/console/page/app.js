@@ -8,8 +8,8 @@ import { addPoints } from './chart.js';
 import { showFaults } from './faults.js';
 import { askForToken, read, signedOut } from './api.js';
 import { follow } from './streams.js';
-import { offerTenantForms, showFirstTenants } from './tenants.js';
-import './tenant.js';
+import { offerTenantButtons, showFirstTenants, showTenants } from './tenants.js';
+import { offerTenantForms, showTenant } from './tenant.js';
 
 const severities = ['good', 'warn', 'bad'];
 const rest = 15; // rows that a table shows at most
@@ -173,6 +173,11 @@ function showLostConnection(error) {
   }]);
 }
 
+function showTenantsView(state) {
+  showTenants(state);
+  if (session.manages) showTenant(state);
+}
+
 // begin asks what the token permits, and offers those views.
 async function begin() {
   try {
@@ -191,12 +196,13 @@ async function begin() {
   useSession(session);
   $('verdict').hidden = $('footer').hidden = !session.status;
   $('key-card').hidden = !session.replicas;
+  offerTenantButtons(session.manages);
   offerTenantForms(session.manages);
   $('no-data').hidden = session.grants.length > 0;
   const streamed = () => {};
   offer({
     ...(session.status && {
-      overview: streamed, tenants: streamed, diagnosis: session.replicas ? showReplicas : streamed,
+      overview: streamed, tenants: showTenantsView, diagnosis: session.replicas ? showReplicas : streamed,
     }),
     ...(session.manages && { indexes: showIndexes }),
     ...(session.grants.length && { data: showData }),

@@ -1,15 +1,53 @@
 // The forms that create a tenant, freeze it and change its limits. Only the limits that the user has edited are sent.
+// No form has a tenant of its own: each acts on the one that the address selects, and its button names that one.
 import { api, explainFailure, read, request } from './api.js';
 import { $, notify, visible } from './dom.js';
 import { revealTenant } from './tenants.js';
+import { go, linkWith } from './views.js';
 
-const creator = $('create-tenant'), chooser = $('choose-tenant'), editor = $('limit-tenant');
+const creator = $('create-tenant'), editor = $('limit-tenant'), freezer = $('freeze-tenant');
 const fields = [...editor.querySelectorAll('input')], noLimit = -1;
-let shown; // The tenant in the editor, with the limits that it had then.
+let shown = { set: {} }; // The selected tenant, with the limits that the fields had before they were edited.
 
 const limitsPath = (tenant) => `console/v1/tenants/${encodeURIComponent(tenant)}/limits`;
 const textOf = (limit) => (limit === noLimit ? 'unlimited' : `${limit || ''}`);
 const limitOf = (text) => (text === 'unlimited' ? noLimit : Number(text));
+const isEdited = (field) => field.value !== textOf(shown.set[field.name]);
+
+export function offerTenantForms(permitted) {
+  $('create-card').hidden = $('limit-card').hidden = !permitted;
+}
+
+// showTenant lets the forms follow the address. Nothing that was typed or chosen for one tenant remains for the next.
+export function showTenant(state) {
+  if (!state) return;
+  if (state.tenant !== shown.tenant) select(state.tenant);
+  if (shown.tenant) readLimits();
+}
+
+function select(tenant) {
+  shown = { tenant, set: {} };
+  editor.reset();
+  freezer.reset();
+  editor.hidden = true;
+  $('no-selection').hidden = !!tenant;
+  $('limited').hidden = $('freeze-card').hidden = !tenant;
+  $('limit-error').textContent = $('freeze-error').textContent = '';
+  for (const name of document.querySelectorAll('.selected-tenant')) name.textContent = visible(tenant ?? '');
+}
+
+// readLimits renews the fields that nobody has edited.
+async function readLimits() {
+  const asked = shown, { set, error } = await read(limitsPath(asked.tenant)).catch((error) => ({ error }));
+  if (asked !== shown) return;
+  $('limit-error').textContent = error?.message ?? '';
+  if (error) return;
+  for (const field of fields.filter((f) => !isEdited(f))) {
+    shown.set[field.name] = set[field.name];
+    field.value = textOf(set[field.name]);
+  }
+  editor.hidden = false;
+}
 
 // onSubmit runs one action of a form at a time, and shows its error.
 function onSubmit(form, alert, action) {
@@ -29,24 +67,13 @@ function onSubmit(form, alert, action) {
   });
 }
 
+// change names the tenant in its error, because another one may be selected by then.
 async function change(tenant, method, path, body, notice) {
   const headers = { 'Content-Type': 'application/json' };
   await request(path, { method, headers, body: JSON.stringify(body) }).catch((error) => {
-    throw new Error(explainFailure(error));
+    throw new Error(`${visible(tenant)}: ${explainFailure(error)}`);
   });
   notify(notice);
-  revealTenant(tenant);
-}
-
-// edit shows a tenant's limits, or without an argument closes the editor.
-function edit(next) {
-  shown = next;
-  editor.hidden = !shown;
-  chooser.hidden = !!shown;
-  $('limited').textContent = shown ? `of ${visible(shown.tenant)}` : '';
-  $('limit-error').textContent = '';
-  for (const field of fields) field.value = textOf(shown?.set[field.name]);
-  (shown ? editor : chooser).elements[0].focus();
 }
 
 onSubmit(creator, $('create-error'), async ({ tenant, replicas, rule }) => {
@@ -54,48 +81,48 @@ onSubmit(creator, $('create-error'), async ({ tenant, replicas, rule }) => {
   const body = { tenant_id: id, replication_factor: Number(replicas.value), partition_by: rule.value };
   await change(id, 'POST', 'console/v1/tenants', body, `Created ${visible(id)}`);
   creator.reset();
-  chooser.elements.tenant.value = id;
-});
-
-onSubmit(chooser, $('limit-error'), async ({ tenant: { value: tenant } }) => {
-  const { set } = await read(limitsPath(tenant));
-  edit({ tenant, set });
+  revealTenant(id);
 });
 
 onSubmit(editor, $('limit-error'), async () => {
   const asked = shown, path = limitsPath(shown.tenant);
-  const edited = fields.filter((f) => f.value !== textOf(asked.set[f.name])).map((f) => [f.name, limitOf(f.value)]);
-  if (edited.length) {
-    const { set } = await read(path);
-    if (asked !== shown) return;
-    if (edited.some(([name]) => set[name] !== asked.set[name])) {
-      throw new Error('A limit has changed since it was shown, and all were left alone. Cancel, and edit them again.');
-    }
-    const notice = `Saved the limits of ${visible(asked.tenant)}`;
-    await change(asked.tenant, 'PUT', path, Object.fromEntries(edited), notice);
+  const edited = Object.fromEntries(fields.filter(isEdited).map((f) => [f.name, limitOf(f.value)]));
+  if (!Object.keys(edited).length) return;
+  const { set } = await read(path);
+  if (asked !== shown) return;
+  // After a lost response, a limit has its new value already.
+  const isForeign = (name) => ![asked.set[name], edited[name]].map(textOf).includes(textOf(set[name]));
+  if (Object.keys(edited).some(isForeign)) {
+    throw new Error('A limit has changed since it was shown, and all were left alone. Cancel, and edit them again.');
   }
-  if (asked === shown) edit();
+  await change(asked.tenant, 'PUT', path, edited, `Saved the limits of ${visible(asked.tenant)}`);
+  Object.assign(asked.set, edited);
+  if (asked === shown) revealTenant(asked.tenant);
 });
 
-onSubmit($('freeze-tenant'), $('freeze-error'), async ({ tenant, frozen }) => {
-  const id = tenant.value.trim(), freezes = frozen.value === 'true';
-  const path = api(id, 'settings', { frozen: frozen.value });
-  $('freeze-progress').textContent = freezes ? 'Waiting for the writes in progress…' : 'Waiting for all coordinators…';
+onSubmit(freezer, $('freeze-error'), async ({ frozen }) => {
+  const asked = shown, name = visible(asked.tenant), freezes = frozen.value === 'true';
+  const path = api(asked.tenant, 'settings', { frozen: frozen.value });
+  $('freeze-progress').textContent = `${name} waits for ${freezes ? 'the writes in progress' : 'all coordinators'}…`;
   try {
-    await change(id, 'POST', path, undefined, `${visible(id)} ${freezes ? 'is frozen' : 'accepts writes'}`);
-    frozen.value = '';
+    await change(asked.tenant, 'POST', path, undefined, `${name} ${freezes ? 'is frozen' : 'accepts writes'}`);
   } finally {
     $('freeze-progress').textContent = '';
   }
+  if (asked !== shown) return;
+  freezer.reset();
+  revealTenant(asked.tenant);
 });
 
-// A click on a tenant's row, or on its button, opens that tenant's forms. The row's link leads to the keys instead.
+// A click on a tenant's row, or on its button, selects that tenant. The row's link leads to the keys instead.
 $('tenants').addEventListener('click', ({ target }) => {
   const tenant = target.closest('tr:has(button)')?.dataset.tenant;
   if (tenant === undefined || target.closest('a') || !getSelection().isCollapsed) return;
-  chooser.elements.tenant.value = tenant;
-  $('freeze-tenant').elements.tenant.value = tenant;
-  chooser.requestSubmit();
+  go(linkWith({ tenant }));
+  $('limit-title').focus();
 });
 
-$('keep-limits').addEventListener('click', () => edit());
+$('keep-limits').addEventListener('click', () => {
+  ($('tenants').querySelector('[aria-current] button') ?? $('tenant-search')).focus();
+  go(linkWith({ tenant: '' }));
+});

@@ -2,15 +2,33 @@
 import { query, read, signedOut } from './api.js';
 import { $, bytes, element, limits, line, number, row } from './dom.js';
 import { grantsOf } from './grants.js';
-import { link } from './views.js';
+import { currentView, go, goTyped, link, linkWith, state } from './views.js';
 
 const table = $('tenants'), search = $('tenant-search'), maxTenants = 100, searchPause = 5000;
-let manages, first = [], drawn;
+let manages, first, drawn;
 let searching, nextSearch;
 
-export function offerTenantForms(permitted) {
+export function offerTenantButtons(permitted) {
   manages = permitted;
-  $('create-card').hidden = $('limit-card').hidden = $('freeze-card').hidden = !permitted;
+}
+
+// showTenants shows the search and the selection of the address, or without a state ends the search.
+export function showTenants(at) {
+  endSearch();
+  if (!at) return;
+  search.value = at.search ?? '';
+  markSelection();
+  find();
+}
+
+function endSearch() {
+  searching = undefined;
+  clearTimeout(nextSearch);
+}
+
+function markSelection() {
+  const { tenant } = state();
+  for (const tr of table.tBodies[0].rows) tr.ariaCurrent = tenant && tr.dataset.tenant === tenant ? 'true' : null;
 }
 
 // showFirstTenants takes the tenants of the coordinator's state.
@@ -19,27 +37,26 @@ export function showFirstTenants(tenants) {
   if (!search.value) draw(first);
 }
 
-// revealTenant makes sure that a tenant which has just changed has a row.
+// revealTenant selects a tenant which has just changed, and makes sure that it has a row.
 export function revealTenant(id) {
-  const hasRow = search.value ? id.includes(search.value) : first.length < maxTenants || isAmongFirst(id);
-  if (!hasRow) search.value = id;
-  find();
+  if (currentView() !== 'tenants') return;
+  const hasRow = search.value ? id.includes(search.value) : first?.length < maxTenants || isAmongFirst(id);
+  go(linkWith({ search: hasRow ? search.value : id, tenant: id }));
 }
 
 // A tenant that is known only from its traffic has no replication factor, and no settings.
-const isAmongFirst = (id) => first.some((t) => t.id === id && t.replication_factor);
+const isAmongFirst = (id) => first?.some((t) => t.id === id && t.replication_factor);
 
 async function find() {
   const asked = searching = { search: search.value };
-  clearTimeout(nextSearch);
   if (!asked.search) {
     $('tenants-error').textContent = '';
-    draw(first);
+    if (first) draw(first);
     return;
   }
 
   // A search reads the records of all tenants, so a page that nobody sees sends none.
-  if (!document.hidden && !$('tenants-view').hidden && !signedOut()) {
+  if (!document.hidden && !signedOut()) {
     const found = await read(`console/tenants?${query(asked)}`).catch((error) => ({ error: error.message }));
     if (asked !== searching) return;
     $('tenants-error').textContent = found.error ?? '';
@@ -61,6 +78,7 @@ function draw(tenants) {
   const none = search.value ? 'no name has this text' : 'none yet; create one with: coordinator tenant create NAME';
   if (!tenants.length) table.tBodies[0].append(line(table, none, 'dim'));
   if (tenants.length >= maxTenants) table.tBodies[0].append(line(table, 'search to find further tenants', 'dim'));
+  markSelection();
   [...table.querySelectorAll('a, button')].find((c) => controlName(c) === focused)?.focus({ preventScroll: true });
 }
 
@@ -79,7 +97,6 @@ function rowOf(t) {
 }
 
 search.addEventListener('input', () => {
-  searching = undefined;
-  clearTimeout(nextSearch);
-  nextSearch = setTimeout(find, 250);
+  endSearch();
+  nextSearch = setTimeout(() => goTyped(linkWith({ search: search.value })), 250);
 });

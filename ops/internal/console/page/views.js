@@ -3,9 +3,11 @@ import { query } from './api.js';
 import { $ } from './dom.js';
 
 let views = {};
+let isTyping; // Whether the history's entry comes from typing that may go on.
 
 export const state = () => Object.fromEntries(new URLSearchParams(location.hash.replace(/^#(\w+(\?|$))?/, '')));
 export const link = (view, parameters) => `#${view}?${query(parameters)}`;
+export const linkWith = (changes) => link(currentView(), { ...state(), ...changes });
 
 export function currentView() {
   const name = location.hash.match(/^#(\w+)(\?|$)/)?.[1];
@@ -17,7 +19,15 @@ export function go(hash, replace) {
   show();
 }
 
+// goTyped is go for what somebody types. All that is typed in a row is one step of the history, up to isLast.
+export function goTyped(hash, isLast) {
+  const hasOwnEntry = isTyping || hash !== location.hash;
+  go(hash, isTyping);
+  isTyping = hasOwnEntry && !isLast;
+}
+
 function show() {
+  isTyping = false;
   const view = currentView();
   document.title = `PairDB ${view}`;
   document.body.dataset.view = view;
@@ -36,5 +46,7 @@ export function offer(permitted) {
   views = permitted;
   $('views').hidden = false;
   addEventListener('hashchange', show);
+  // A link to the present address causes no hashchange, but its user wants to see what is there now.
+  addEventListener('click', ({ target }) => target.closest('a')?.href === location.href && show());
   show();
 }

@@ -149,12 +149,11 @@ func TestTokensAndEditsByKeyboard(t *testing.T) {
 	says(t, ctx, "#tenants tr:has([href$=bank2])", "tag")
 
 	// An edit touches neither other limits, nor a limit that was not shown.
-	tabTo(t, ctx, "#choose-tenant button", "\r")
 	tabTo(t, ctx, "#limit-tenant [name=concurrency]", "7")
 	run("tenant", "set-limits", "bank2", "-stored-bytes", "2000000")
 	tabTo(t, ctx, "#limit-tenant [name=concurrency]", "\r")
 	says(t, ctx, "#tenants", "7 at once, 2.0 MB stored")
-	tabTo(t, ctx, "#choose-tenant button", "\r")
+	waitFor(t, ctx, `document.querySelector('#limit-tenant [name=stored_bytes]').value === '2000000'`)
 	tabTo(t, ctx, "#limit-tenant [name=stored_bytes]", "5")
 	run("tenant", "set-limits", "bank2", "-stored-bytes", "3000000")
 	tabTo(t, ctx, "#limit-tenant [name=stored_bytes]", "\r")

@@ -210,6 +210,19 @@ func (d *desk) shows(t *testing.T, selector string, texts ...string) {
 		asJSON(selector), asJSON(texts)))
 }
 
+// hasValue waits until a visible field has a value.
+func (d *desk) hasValue(t *testing.T, selector, value string) {
+	t.Helper()
+	waitFor(t, d.ctx, fmt.Sprintf(`[document.querySelector(%s)].some((e) => !!e?.checkVisibility() && e.value === %s)`,
+		asJSON(selector), asJSON(value)))
+}
+
+// back goes one step back in the history, and waits until the browser is there.
+func (d *desk) back(t *testing.T) {
+	t.Helper()
+	d.await(t, `await navigation.back().finished; return '';`)
+}
+
 // copies checks what a button puts on the clipboard.
 func (d *desk) copies(t *testing.T, button, text string) {
 	t.Helper()
