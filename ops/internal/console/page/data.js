@@ -2,7 +2,7 @@
 import { api, read, signedOut } from './api.js';
 import { $, bytes, element, fromVisible, limits, number, row, visible } from './dom.js';
 import { draftOf } from './drafts.js';
-import { browse, refreshRows } from './filter.js';
+import { browse, refreshRows, renewRows } from './filter.js';
 import { cancelSearch, hasParts, showFinder } from './finder.js';
 import { grantedBelow, grantsOf, mayRead, mayWrite, useGrants } from './grants.js';
 import { followLeases } from './listing.js';
@@ -15,6 +15,7 @@ import { currentView, go, link } from './views.js';
 let session, tenants = [];
 let at; // The state of the view, with stored names in visible form.
 let place; // What the view lists; see placeOf.
+let wasLeft; // Whether another view was shown since the rows were read.
 let outdated; // Whether the next state is to be listed even if its place is the same.
 
 const here = (change) => link('data', { ...at, ...change });
@@ -43,6 +44,7 @@ export function showData(state) {
   if (!state) {
     cancelSearch();
     stopQuery(); // Nobody would see its progress, or the button that stops it.
+    wasLeft = true;
     return;
   }
   at = { tenant: tenants.includes('default') ? 'default' : tenants[0] ?? 'default', ...state };
@@ -50,14 +52,19 @@ export function showData(state) {
   $('new').hidden = !grantsOf(at.tenant).some((g) => g.write);
 
   const next = placeOf(at), isFirst = !place, anew = outdated;
-  if (anew || next.id !== place?.id) {
+  const hasMoved = anew || next.id !== place?.id;
+  if (hasMoved) {
     const inside = !!document.activeElement.closest('#browse-card');
+    if (next.tenant !== place?.tenant) $('usage-card').hidden = true;
+    $('hot-card').hidden ||= next.id !== place?.id;
     place = next;
     outdated = false;
     showPath(place.range.prefix);
     if (inside) $('path').lastChild.focus(); // The link that had the focus goes away.
     showFigures();
   }
+  if (wasLeft && !hasMoved) renewRows();
+  wasLeft = false;
   browse(place, /^\d{1,15}$/.test(at.skip) ? Number(at.skip) : 0, anew);
   markKey(at.key);
   openKey(keyOptions(fromVisible(at.key ?? '')));

@@ -4,7 +4,7 @@ import { checkDistinct, parseCondition, splitFields } from './conditions.js';
 import { queryFields } from './documents.js';
 import { $, element, fromVisible, visible } from './dom.js';
 import { endListing, forgetListing, list, listAgain, listedAfter } from './listing.js';
-import { endMatches, findAgain, showMatches } from './matches.js';
+import { endMatches, findAgain, isPaused, showMatches } from './matches.js';
 import { firstPage, hidePages } from './pages.js';
 
 const form = $('query');
@@ -61,6 +61,9 @@ export function showNoPlace(reason) {
 
 // refreshRows shows the same page again, after one of its keys has changed.
 export const refreshRows = () => (filter ? findAgain() : listAgain());
+
+// renewRows is refreshRows for rows that are merely old. That is no reason to resume a query which was stopped.
+export const renewRows = () => !isPaused() && refreshRows();
 
 function offer(folders, entries) {
   const { leases, range, readable } = place;

@@ -5,7 +5,7 @@ import { showNoPlace } from './filter.js';
 import { grantedBelow, mayRead } from './grants.js';
 import { findBound, findPrefixes } from './search.js';
 import { spell, withSpellings } from './spelling.js';
-import { go, link } from './views.js';
+import { go, goTyped, link } from './views.js';
 
 const form = $('browse'), nameFields = ['prefix', 'start', 'end'];
 let at, onSearch, typing, searching;
@@ -67,15 +67,17 @@ async function interpret(state, name) {
   return { text, stored: visible(prefix), isKey, others: others.map((other) => visible(other.prefix)) };
 }
 
-// leaveTenant goes to the top of a state's tenant, and keeps the typed names. Otherwise a key of the previous tenant
-// would stay open, and could be changed, below the name of this one.
-function leaveTenant(state, replace) {
+// showFailure goes to the top of a state's tenant, and keeps the typed names. Otherwise the previous key would stay
+// open, and could be changed, beside the name of another key or tenant.
+function showFailure(state, error, step) {
   typed = Object.fromEntries(nameFields.map((name) => [name, { text: state[name], stored: '' }]));
-  go(link('data', { ...state, prefix: '', start: '', end: '' }), replace);
+  step(link('data', { ...state, prefix: '', start: '', end: '' }));
+  showNoPlace(withSpellings(error.message));
 }
 
 // search lists what the form asks for. With opens, it also opens a key that has exactly the typed name.
-async function search({ replace, opens }) {
+// step is the function that goes to the resulting link.
+async function search({ step, opens }) {
   cancelSearch();
   const state = searching = Object.fromEntries(new FormData(form));
   if (!state.tenant) return;
@@ -83,8 +85,7 @@ async function search({ replace, opens }) {
   if (state !== searching) return;
   onSearch();
   if (meanings instanceof Error) {
-    if (state.tenant !== at.tenant) leaveTenant(state, replace);
-    showNoPlace(withSpellings(meanings.message));
+    showFailure(state, meanings, step);
     return;
   }
 
@@ -93,15 +94,16 @@ async function search({ replace, opens }) {
     state[name] = meanings[i].stored;
     if (meanings[i].text !== undefined) typed[name] = meanings[i];
   });
-  const keptKey = state.tenant === at.tenant && at.key;
-  go(link('data', { ...state, key: opens && typed.prefix?.isKey ? state.prefix : keptKey }), replace);
+  // The card of any other key would pass for the result of this search.
+  const isOpen = state.tenant === at.tenant && state.prefix === at.key;
+  step(link('data', { ...state, key: (isOpen || (opens && typed.prefix?.isKey)) && state.prefix }));
 }
 
 form.addEventListener('input', (event) => {
   cancelSearch();
-  typing = setTimeout(search, 250, { replace: event.target.type === 'text' }); // Typing does not fill the history.
+  typing = setTimeout(search, 250, { step: event.target.type === 'text' ? goTyped : go });
 });
 form.addEventListener('submit', (event) => {
   event.preventDefault();
-  search({ opens: true });
+  search({ step: (hash) => goTyped(hash, true), opens: true });
 });

@@ -4,7 +4,7 @@ import { read } from './api.js';
 import { drawRing, nodeColor } from './ring.js';
 import { follow } from './streams.js';
 import { drawTrace } from './trace.js';
-import { go, link } from './views.js';
+import { go, linkWith } from './views.js';
 
 const posting = (question) =>
   ({ method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(question) });
@@ -18,8 +18,9 @@ export async function showReplicas({ tenant = 'default', key: name = '' } = {}) 
   watch?.abort();
   $('key-key').value = name;
   $('key-error').textContent = $('trace').textContent = '';
-  shown = name && { tenant, key: fromVisible(name) };
-  $('key-result').hidden ||= !shown;
+  const next = name && { tenant, key: fromVisible(name) };
+  $('key-result').hidden ||= JSON.stringify(next) !== JSON.stringify(shown);
+  shown = next;
   if (!shown) return;
   watchKey();
   await showAgain();
@@ -47,21 +48,22 @@ function watchKey() {
   });
 }
 
+const goToTypedKey = () => go(linkWith({ tenant: $('key-tenant').value, key: $('key-key').value }));
+
 $('key-form').addEventListener('submit', (event) => {
   event.preventDefault();
-  go(link('diagnosis', { tenant: $('key-tenant').value, key: $('key-key').value }));
+  goToTypedKey();
 });
 
 $('key-trace').addEventListener('click', async () => {
   if (!$('key-form').reportValidity()) return;
-  $('key-error').textContent = '';
+  goToTypedKey(); // Otherwise the trace would stand below the replicas of another key.
+  const question = shown, level = $('key-level').value;
   try {
-    const level = $('key-level').value,
-      question = { tenant: $('key-tenant').value, key: fromVisible($('key-key').value), consistency: level };
-    drawTrace($('trace'), await ask('console/trace', question), level);
+    const trace = await ask('console/trace', { ...question, consistency: level });
+    if (question === shown) drawTrace($('trace'), trace, level);
   } catch (error) {
-    $('key-error').textContent = error.message;
-    $('trace').replaceChildren();
+    if (question === shown) $('trace').replaceChildren(element('p', { class: 'bad' }, error.message));
   }
 });
 

@@ -34,6 +34,8 @@ export function stopQuery() {
   shown?.running?.abort();
 }
 
+export const isPaused = () => !!shown?.paused;
+
 // findAgain shows the same page anew, and counts again.
 export function findAgain() {
   if (!shown) return;

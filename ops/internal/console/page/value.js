@@ -49,10 +49,13 @@ function replaceKey(next) {
   shown = next;
 }
 
-// openKey shows a key, unless it is open already. An empty name closes the card.
+// openKey shows a key as it is now. An empty name closes the card.
 export function openKey(options) {
   const id = `${options.tenant}:${options.key}`;
-  if (id === opened) return;
+  if (id === opened) {
+    refreshKey();
+    return;
+  }
   opened = id;
   replaceKey(options);
   setMode('');
@@ -87,12 +90,15 @@ async function load() {
 }
 
 // refreshKey reads the open key again, unless new rows have its version. It takes neither the focus nor an edit.
+// Without such rows, those of the table are as old as the card was.
 export async function refreshKey(entries) {
   const asked = shown, isIdle = () => asked === shown && !sending && !document.querySelector('dialog[open]') &&
     (mode === 'view' || mode === 'failed');
-  if (!isIdle() || entries.some((e) => e.key === asked.key && e.version === asked.version)) return;
+  if (!isIdle() || entries?.some((e) => e.key === asked.key && e.version === asked.version)) return;
   const key = await readKey();
-  if (isIdle() && isKnown(key) && key.version !== asked.version) showKey(key);
+  if (!isIdle() || !isKnown(key) || key.version === asked.version) return;
+  showKey(key);
+  if (!entries) key.changed();
 }
 
 function showKey(key) {
