@@ -162,7 +162,7 @@ func readTransaction(ctx context.Context, path string, from *terminal) (*pb.Tran
 	if err != nil {
 		return nil, fmt.Errorf("%s is not a transaction (-h has an example): %w", name, err)
 	}
-	if err := rejectUnsetFields(text, req.ProtoReflect(), false); err != nil {
+	if err := txnjson.RejectUnset(text, req); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return req, nil

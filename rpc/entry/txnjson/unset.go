@@ -1,4 +1,4 @@
-package cli
+package txnjson
 
 import (
 	"cmp"
@@ -11,6 +11,11 @@ import (
 
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
+
+// RejectUnset rejects each field in the expanded JSON of a request that would count as left out.
+func RejectUnset(text []byte, request *pb.TransactRequest) error {
+	return rejectUnsetFields(text, request.ProtoReflect(), false)
+}
 
 // rejectUnsetFields rejects a field that the JSON of a transaction has, but that counts as left out in the message m,
 // which was parsed from that JSON. Such a zero, empty text or null usually comes from a script's computation.
