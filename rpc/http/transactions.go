@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/txnjson"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
@@ -33,11 +34,11 @@ type comparison struct {
 }
 
 type keyRange struct {
-	Prefix  string `json:"prefix,omitempty"`
+	Prefix  string `json:"prefix,omitempty" doc:"not empty in a deletion, unless it has both start and end"`
 	Start   string `json:"start,omitempty" doc:"the lowest key"`
-	End     string `json:"end,omitempty" doc:"above the highest key"`
+	End     string `json:"end,omitempty" doc:"above the highest key; not empty in a deletion"`
 	Reverse bool   `json:"reverse,omitempty"`
-	Limit   int32  `json:"limit,omitempty" doc:"only this many first keys count; 0 means all keys or an error"`
+	Limit   int32  `json:"limit,omitempty" doc:"only this many first keys count; default: all keys or an error. A deletion refuses 0"`
 }
 
 type step struct {
@@ -171,6 +172,9 @@ func (in *idempotentInput) compile(gate *entry.Gate) (*steps.Program, error) {
 	err := in.decode(req, steps.MaxElements, txnjson.Unmarshal)
 	if err != nil {
 		return nil, err
+	}
+	if err := txnjson.RejectUnsetBounds(in.RawBody, req); err != nil {
+		return nil, check.Invalid("%s", err)
 	}
 	req.IdempotencyKey, req.StampMs, err = in.identity(req)
 	if err != nil {

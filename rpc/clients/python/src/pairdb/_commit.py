@@ -76,7 +76,7 @@ class Range:
         return key.startswith(self.prefix) and key >= self.start and (not self.end or key < self.end)
 
     def _check(self, deletes: bool) -> None:
-        """Refuse a zero or empty bound that the coordinator would take for no bound."""
+        """Refuse a zero or empty bound, which would count as left out."""
         if self.limit == 0:
             raise InvalidRequest("the limit of a range is 0, want at least 1, or no limit for all keys")
         if deletes and not self.end and not isinstance(self.end, _NoBound):
@@ -308,7 +308,8 @@ def _encode(codec: Codec, part: Comparison | Step, allowed: Any) -> dict[str, ob
             if not isinstance(value, Range):
                 raise InvalidRequest(f"the range is {value!r:.80}, want a Range")
             value._check(deletes=isinstance(part, DeleteRange))
-            wire[name] = vars(value) | {"limit": min(value.limit or 0, 2**31 - 1)}  # The field has 32 bits.
+            bounds = vars(value) | {"limit": min(value.limit or 0, 2**31 - 1)}  # The field has 32 bits.
+            wire[name] = {bound: given for bound, given in bounds.items() if given}
         elif name == "ttl":
             wire["ttl_seconds"] = whole_seconds(value)
         elif value is not None:
