@@ -76,6 +76,9 @@ func (o Options) complete() (Options, error) {
 	if err := checkType[bool]("IdempotentWrites", o.IdempotentWrites); err != nil {
 		return o, fmt.Errorf("client options: %w", err)
 	}
+	if o.IdempotentWrites != nil {
+		o.IdempotentWrites = valueOf[bool](o.IdempotentWrites)
+	}
 	switch o.Level {
 	case "", One, Quorum, All:
 	default:

@@ -184,7 +184,7 @@ func (q *Query) message() (*coordinatorpb.QueryKeysRequest, *Error) {
 		Prefix: q.Prefix, Where: where, OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
 		Limit: clamp32(q.Limit), Offset: clamp32(q.Offset), MaxVisited: clamp32(q.MaxVisited),
 	}
-	if keys, ok := q.Keys.([]string); ok {
+	if keys, ok := convertOptional[[]string](q.Keys); ok {
 		request.Keys = &coordinatorpb.KeyNames{Names: keys}
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Include)) {

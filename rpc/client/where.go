@@ -2,6 +2,8 @@ package client
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"regexp"
 	"slices"
@@ -11,7 +13,7 @@ import (
 
 // Where maps each field to the value that it must have, or to a Where with the operators =, !=, <, <=, >, >=, in,
 // not_in, starts_with, ends_with, contains and some. All must hold. Values are encoded as by package encoding/json, so
-// a time.Time or a json.Number is exact.
+// a time.Time or a json.Number is exact. For in and not_in, a nil slice is an empty list.
 //
 //	Where{"status": Where{"in": []string{"open", "paid"}}, "placed": Where{"<": yesterday}}
 //
@@ -133,7 +135,7 @@ func conditionsOn(field string, member any, depth int) (all []string, _ error) {
 
 // equality encodes a field with a bare value, which may come from a request.
 func equality(field string, value any) (string, error) {
-	encoded, err := encodeOperand(field, value)
+	encoded, err := encodeOperand(field, "=", value)
 	switch {
 	case err != nil:
 		return "", err
@@ -151,7 +153,7 @@ func equality(field string, value any) (string, error) {
 // comparison encodes a field with an operator that the program has written.
 func comparison(field, operator string, operand any, depth int) (string, error) {
 	if operator != "some" {
-		encoded, err := encodeOperand(field, operand)
+		encoded, err := encodeOperand(field, operator, operand)
 		if err != nil {
 			return "", err
 		}
@@ -176,8 +178,13 @@ func comparison(field, operator string, operand any, depth int) (string, error) 
 	return encodeCondition(field, operator, json.RawMessage(jsonList(conditions...)))
 }
 
-func encodeOperand(field string, value any) (json.RawMessage, error) {
-	encoded, err := json.Marshal(value)
+func encodeOperand(field, operator string, value any) (json.RawMessage, error) {
+	isList := operator == "in" || operator == "not_in"
+	encoded, err := jsonv2.Marshal(value, json.DefaultOptionsV1(),
+		jsontext.AllowInvalidUTF8(false),             // A replacement character would match other text.
+		jsonv2.FormatNilSliceAsNull(!isList),         // A list to which nothing was appended is empty.
+		json.FormatBytesWithLegacySemantics(!isList), // A list of a named uint8, such as a status, is no base64.
+	)
 	if err != nil {
 		return nil, fmt.Errorf("the field %q is no JSON: %w", field, err)
 	}

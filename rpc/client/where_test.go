@@ -27,6 +27,23 @@ func TestWhereIsSentAsAList(t *testing.T) {
 	}
 }
 
+func TestEverySliceIsAList(t *testing.T) {
+	type status uint8
+	for _, c := range []struct {
+		slice any
+		want  string
+	}{
+		{[]string(nil), `[]`}, {[]any(nil), `[]`}, {new([]int), `[]`}, {[]status(nil), `[]`}, {[]status{1, 2}, `[1,2]`},
+	} {
+		for _, operator := range []string{"in", "not_in"} {
+			got, err := Where{"a": Where{operator: c.slice}}.encode()
+			if want := `[["a","` + operator + `",` + c.want + `,"nullable"]]`; got != want || err != nil {
+				t.Errorf("%#v: got %s and the error %v, want %s", c.slice, got, err, want)
+			}
+		}
+	}
+}
+
 func TestWhereRefusesWhatWouldMatchOtherKeysThanMeant(t *testing.T) {
 	endless := Where{}
 	endless["a"] = Where{"some": endless}
@@ -38,6 +55,7 @@ func TestWhereRefusesWhatWouldMatchOtherKeysThanMeant(t *testing.T) {
 		"for the element itself":          {"a": Where{"some": Where{">": 3}}},
 		`the field "c" has an object`:     AnyOf(Where{"c": map[string]any{">": ""}}),
 		`the field "d" has nil`:           {"a": Where{"some": Where{"d": nil}}},
+		`the field "e" is no JSON`:        {"e": "😀"[:2]},
 		"no JSON list":                    RawWhere(nil),
 		"levels":                          endless,
 	} {
