@@ -17,7 +17,7 @@ import (
 
 // selectionFlags are the flags with which patch and delete choose among the keys that meet their conditions.
 type selectionFlags struct {
-	where             []string // where is only for delete.
+	where             []string
 	orderBy           string
 	limit, maxVisited int
 	scan, returning   bool
@@ -34,6 +34,11 @@ func (s *selectionFlags) flags(needs string) []cli.Flag {
 		boolFlag(&s.scan, "scan", "with "+needs+": read all keys of the prefix, instead of an index"),
 		stringFlag(&s.orderBy, "order-by", "with -limit: take the first keys by these `FIELDS`, as in query"),
 	}
+}
+
+// whereFlag returns the flag for the conditions.
+func (s *selectionFlags) whereFlag() cli.Flag {
+	return textsFlag(&s.where, "where", "with -prefix: only keys that meet this `CONDITION`")
 }
 
 // rejectWithout fails if one of the flags is set, because the command lacks the flag that they need.
@@ -67,10 +72,18 @@ func (g *keyCommands) deleteWhere(ctx context.Context) error {
 
 // patchWhere is patch with -prefix.
 func (g *keyCommands) patchWhere(ctx context.Context, text []byte) error {
-	where, edits, err := parsePatch(text)
+	inJSON, edits, err := parsePatch(text)
 	if err != nil {
 		return wrongUsage(`%v; want JSON such as {"where": [["cents", "<", 100]], "set": {"small": true}}`, err)
 	}
+	if inJSON == nil && len(g.selection.where) == 0 {
+		return wrongUsage(`with -prefix, the patch needs conditions in "where", or -where as in -where 'cents<100'`)
+	}
+	inFlags, err := parseConditions(g.selection.where)
+	if err != nil {
+		return err
+	}
+	where := client.AllOf(inJSON, inFlags)
 	return g.changeWhere("patched", where, func(c *client.Client, s client.Selection) (client.Changed, error) {
 		return c.PatchWhere(ctx, s, edits)
 	})
@@ -117,7 +130,8 @@ func (g *keyCommands) changeWhere(
 	return failure
 }
 
-// parsePatch splits the JSON of a patch into its conditions and its edits. Their values keep their spelling.
+// parsePatch splits the JSON of a patch into its conditions, which may be nil, and its edits. Their values keep their
+// spelling, even with half a surrogate pair.
 func parsePatch(text []byte) (client.Where, client.Edits, error) {
 	var patch struct {
 		Where  jsontext.Value            `json:"where"`
@@ -126,19 +140,23 @@ func parsePatch(text []byte) (client.Where, client.Edits, error) {
 		Append map[string]jsontext.Value `json:"append"`
 		Remove []string                  `json:"remove"`
 	}
-	if err := jsonv2.Unmarshal(text, &patch, jsonv2.RejectUnknownMembers(true)); err != nil {
+	err := jsonv2.Unmarshal(text, &patch, jsonv2.RejectUnknownMembers(true), jsontext.AllowInvalidUTF8(true))
+	if err != nil {
 		return nil, client.Edits{}, fmt.Errorf("the patch is malformed: %w", err)
 	}
 	edits := client.Edits{
 		Set: rawValues(patch.Set), Add: rawValues(patch.Add), Append: rawValues(patch.Append), Remove: patch.Remove,
+	}
+	if patch.Where == nil {
+		return nil, edits, nil
 	}
 	if patch.Where.Kind() == '[' {
 		return client.RawWhere(json.RawMessage(patch.Where)), edits, nil
 	}
 
 	var equal map[string]jsontext.Value
-	if jsonv2.Unmarshal(patch.Where, &equal) != nil {
-		return nil, client.Edits{}, errors.New(`with -prefix, the patch needs conditions in "where"`)
+	if patch.Where.Kind() != '{' || jsonv2.Unmarshal(patch.Where, &equal) != nil {
+		return nil, client.Edits{}, errors.New(`"where" is no valid list of conditions`)
 	}
 	for field, value := range equal {
 		if kind := value.Kind(); kind == '{' || kind == 'n' {

@@ -149,7 +149,7 @@ each of which is a transaction. Only a terminal is asked for a confirmation.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key", append([]cli.Flag{
 			versionFlag(&g.version), g.conn.traceFlag(), yesFlag(&g.yes),
 			stringFlag(&g.prefix, "prefix", "instead of KEY: all keys with this `PREFIX`"),
-			textsFlag(&g.selection.where, "where", "with -prefix: only keys that meet this `CONDITION`"),
+			g.selection.whereFlag(),
 			boolFlag(&g.selection.returning, "returning", "with -where: print the keys and values, as query does"),
 		}, g.selection.flags("-where")...)...),
 		Action: g.delete,

@@ -31,11 +31,15 @@ as a JSON object. If the key is absent or "where" does not hold, nothing
 changes, and the exit code is 4. With "initial": {...}, an absent key is patched
 as if it had that object. With - as JSON, patch reads standard input.
 
-With -prefix instead of KEY, each key that meets "where" is patched. The keys
-change in portions, each of which is a transaction.`,
+  coordinator patch -prefix order/ -where 'cents<100' '{"set": {"small": true}}'
+
+With -prefix instead of KEY, each key that meets -where and "where" is patched.
+-where takes a condition as query does. The keys change in portions, each of
+which is a transaction.`,
 		Flags: g.conn.flags("tenant idempotency-key", append([]cli.Flag{
 			g.conn.traceFlag(),
 			stringFlag(&g.prefix, "prefix", "instead of KEY: the keys with this `PREFIX` that meet the conditions"),
+			g.selection.whereFlag(),
 			boolFlag(&g.selection.returning, "returning", "print the new value; with -prefix, as query does"),
 		}, g.selection.flags("-prefix")...)...),
 		Action: g.patch,
@@ -58,6 +62,9 @@ func (g *keyCommands) patch(ctx context.Context, cmd *cli.Command) error {
 	}
 	if g.prefix != "" {
 		return g.patchWhere(ctx, edits)
+	}
+	if len(g.selection.where) > 0 {
+		return wrongUsage(`-where needs -prefix; for one key, write the conditions in "where" of the JSON`)
 	}
 	if err := g.selection.rejectWithout(cmd, "-prefix"); err != nil {
 		return err

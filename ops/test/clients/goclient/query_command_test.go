@@ -96,6 +96,13 @@ func TestPatchCommandChangesTheKeysOfAPrefix(t *testing.T) {
 	run("query|o/|small=true|n=null|-scan", 0, "o/1 ", "")
 }
 
+func TestPatchCommandTakesConditionsAsDeleteDoes(t *testing.T) {
+	t.Parallel()
+	run := newShop(t, false)
+	run(`patch|-prefix|o/|-where|cents<100|{"set": {"a": 1}}|-scan|-returning`, 0, "o/1 o/3 ", "")
+	run(`patch|-prefix|o/|-where|cents<100|{"where": {"land": "NO"}, "set": {"a": 2}}|-scan|-returning`, 0, "o/1 ", "")
+}
+
 func TestPatchCommandCreatesAndReturnsADocument(t *testing.T) {
 	t.Parallel()
 	newShop(t, false)(`patch|poll|{"initial": {"n": 1}, "add": {"n": 1}}|-returning`, 0, `{"n": 2}`+"\n", "")
@@ -120,6 +127,9 @@ func TestMistakeInAChangeByConditionsChangesNothing(t *testing.T) {
 		`patch|-prefix|o/|{"wher": [], "set": {"land": 1}}`:            "wher",
 		`patch|-prefix|o/|{"where": {"a": null}, "set": {"land": 1}}`:  "object or null",
 		`patch|-prefix|o/|o/1|{"where": {"a": 1}, "set": {"land": 1}}`: "either",
+		`patch|o/1|{"set": {"land": 1}}|-where|cents>1`:                "-where needs -prefix",
+		`patch|-prefix|o/|{"set": {"land": 1}}|-where|`:                "-where is empty",
+		`patch|-prefix|o/|{"where": null, "set": {}}|-where|a=1`:       "no valid list",
 		`patch|o/1|{"set": {"land": 1}}|-scan`:                         "-scan needs -prefix",
 	} {
 		run(line, cli.ExitUsage, "", reason)
