@@ -4,7 +4,9 @@ import (
 	jsonv1 "encoding/json"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
+	"errors"
 	"fmt"
+	"unicode/utf8"
 
 	"github.com/danielgtaylor/huma/v2"
 
@@ -34,12 +36,18 @@ func unmarshal(data []byte, v any) error {
 }
 
 // rawPart is a part of a body that has a decoder of its own. Only that one refuses repeated fields in it, so that they
-// fail one gathered call, and not all of its request.
+// fail one gathered call, and not all of its request. Likewise, that decoder decides about half a surrogate pair, which
+// a patch may write back into its document.
 type rawPart []byte
 
 // UnmarshalJSONFrom implements json.UnmarshalerFrom.
 func (p *rawPart) UnmarshalJSONFrom(in *jsontext.Decoder) error {
-	return json.UnmarshalDecode(in, (*jsontext.Value)(p), jsontext.AllowDuplicateNames(true))
+	err := json.UnmarshalDecode(in, (*jsontext.Value)(p),
+		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	if err == nil && !utf8.Valid(*p) {
+		return errors.New("invalid UTF-8")
+	}
+	return err
 }
 
 // Schema implements huma.SchemaProvider: the part is any JSON value.

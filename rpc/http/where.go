@@ -2,6 +2,7 @@ package http
 
 import (
 	"context"
+	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"net/http"
 
@@ -121,7 +122,8 @@ func refuseNullBounds(body []byte) error {
 		Keys  rawPart `json:"keys"`
 		Limit rawPart `json:"limit"`
 	}
-	if err := json.Unmarshal(body, &bounds, bodyOptions); err != nil {
+	// The patch may have half a surrogate pair. The caller has checked all other text.
+	if err := json.Unmarshal(body, &bounds, bodyOptions, jsontext.AllowInvalidUTF8(true)); err != nil {
 		return check.Invalid("the body is no valid JSON: %.200s", err)
 	}
 	if string(bounds.Keys) == "null" || string(bounds.Limit) == "null" {
