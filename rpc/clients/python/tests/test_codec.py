@@ -109,10 +109,25 @@ def test_uuid_is_stored_as_queries_compare_it(pairdb_client: pairdb.Client) -> N
     assert entry.decode(Device) == device
 
 
-@pytest.mark.parametrize("text", ["09:00:00.12Z", "11:00:00.120000999+02:00"])
+@pytest.mark.parametrize("text", ["09:00:00.12Z", "11:00:00.120000999+02:00", "11:00:00.12+02:00[Europe/Oslo]"])
 def test_times_of_other_writers_are_read(text: str) -> None:
     time = pairdb.Codec().decode(f'"2026-05-01T{text}"'.encode(), datetime)
     assert time == datetime(2026, 5, 1, 9, 0, 0, 120_000, tzinfo=timezone.utc)
+
+
+def test_time_without_a_zone_is_written_back() -> None:
+    stored = b'"2026-05-01T09:00:00"'
+    assert pairdb.Codec().encode(pairdb.Codec().decode(stored, datetime)) == stored
+
+
+@pytest.mark.parametrize("number", ["1", "0.10000000000000000001"])
+def test_half_an_emoji_is_written_back(pairdb_client: pairdb.Client, number: str) -> None:
+    stored = r'{"\ude00":["é\\\ud83d",' + number + "]}"
+    pairdb_client.put("k", stored)
+    pairdb_client.update("k", lambda old: old and old.json())
+    entry = pairdb_client.get("k")
+    assert entry
+    assert entry.text == stored
 
 
 def test_dataclass_keeps_decimals(pairdb_client: pairdb.Client) -> None:
@@ -123,9 +138,7 @@ def test_dataclass_keeps_decimals(pairdb_client: pairdb.Client) -> None:
     assert repr(entry.decode(Invoice)) == repr(invoice)
 
 
-@pytest.mark.parametrize(
-    "value", [Decimal("NaN"), [Decimal(1), float("inf")], {"a": Decimal(1), (1,): 2}, datetime(2026, 5, 1)]
-)
+@pytest.mark.parametrize("value", [Decimal("NaN"), [Decimal(1), float("inf")], {"a": Decimal(1), (1,): 2}])
 def test_value_without_json_is_refused(pairdb_client: pairdb.Client, value: object) -> None:
     with pytest.raises(pairdb.InvalidRequest, match="cannot encode"):
         pairdb_client.put("k", value)

@@ -65,7 +65,9 @@ def test_advice_is_logged_once(blocking: Client, tenant: str, caplog: pytest.Log
 def test_aggregate_is_exact(db: Client) -> None:
     db.put_many({"a": '{"c":"no","n":0.1,"m":0.10000000000000000001}', "b": '{"c":"no","n":0.2}', "c": '{"c":"se"}'})
     no, se = db.aggregate("", by=["c"], sum=["n"], min=["m"], max=["n"], scan=True)
-    assert (no.values, no.count, repr(no.sum), no.max) == (["no"], 2, repr({"n": Decimal("0.3")}), {"n": 0.2})
+    assert (no.values, no.count) == (["no"], 2)
+    assert (no.sum["n"], no.max["n"]) == (Decimal("0.3"), Decimal("0.2"))
+    assert no.min["m"] == Decimal("0.10000000000000000001")
     assert db.count("", {"m": no.min["m"]}, scan=True) == 1
     assert se == Aggregate(["se"], 1, {"n": 0}, {"m": None}, {"n": None})
 

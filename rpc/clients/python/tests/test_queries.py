@@ -94,7 +94,7 @@ def test_native_values_compare_exactly(blocking: Client, value: object, equal: s
     assert [entry.key for entry in blocking.query("", {"v": value}, scan=True)] == ["equal"]
 
 
-@pytest.mark.parametrize("value", [float("nan"), Decimal("Inf"), datetime(2026, 5, 1), b"a", [1], {1: 1}, "\ud800"])
+@pytest.mark.parametrize("value", [float("nan"), Decimal("Inf"), b"a", [1], {1: 1}, "\ud800"])
 def test_unclear_values_are_refused_by_their_field(value: object) -> None:
     for condition in (value, op({"<": value}), op({"in": [value]})):
         with pytest.raises(InvalidRequest, match="owner"):
@@ -187,6 +187,7 @@ def test_groups_of_a_long_count_are_merged_and_sorted(blocking: Client, connect:
 def test_value_of_a_group_finds_its_members(db: Client) -> None:
     db.put_many({"a": '{"n":0.10000000000000000001}', "b": '{"n":9007199254740993}'})
     groups = db.count_by("", ["n"], scan=True)
+    assert groups == [([Decimal("0.10000000000000000001")], 1), ([9007199254740993], 1)]
     assert [[entry.key for entry in db.query("", {"n": n}, scan=True)] for (n,), _ in groups] == [["a"], ["b"]]
 
 

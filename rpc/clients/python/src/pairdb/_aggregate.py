@@ -3,9 +3,9 @@
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Any
 
-from ._codec import to_float
 from ._entry import Duration
 from ._errors import InvalidRequest
 from ._http import Response
@@ -17,16 +17,15 @@ from ._where import Where
 
 @dataclass(frozen=True, slots=True)
 class Aggregate:
-    """One group in the result of `aggregate`."""
+    """One group in the result of `aggregate`. Each number is exact: an int, or with a fraction a Decimal."""
 
     values: list[Any]
     """A value for each field of `by`."""
     count: int
     sum: Sums
-    """The exact sum of each field: an int, or with a fraction a Decimal."""
     min: dict[str, Any]
     max: dict[str, Any]
-    """The lowest and the highest value of each field, as `Entry.json` would return it, or None if no entry has one."""
+    """The lowest and the highest value of each field, or None if no entry has one."""
 
 
 async def count(
@@ -108,8 +107,7 @@ async def _whole(selection: Selection, timeout: Duration | None) -> Any:
     """Return the body of the whole count. Without a timeout, a first request finds out whether that is long."""
 
     async def read(response: Response) -> Any:
-        # A group's number must equal the one that `Entry.json` finds in its members.
-        body = json.loads(response.content, parse_float=to_float)
+        body = json.loads(response.content, parse_float=Decimal)
         selection.log_advice(body)
         return body
 

@@ -10,7 +10,7 @@ from typing import Any
 from ._errors import InvalidRequest
 
 
-def _text(value: object) -> bool:
+def is_text(value: object) -> bool:
     return isinstance(value, str) and (value.isascii() or not re.search("[\ud800-\udfff]", value))
 
 
@@ -19,11 +19,11 @@ def _integer(value: object) -> bool:
 
 
 def _texts(value: object) -> bool:
-    return isinstance(value, list | tuple) and all(map(_text, value))
+    return isinstance(value, list | tuple) and all(map(is_text, value))
 
 
 def _tokens(value: object) -> bool:
-    return isinstance(value, Mapping) and all(_text(text) and text for pair in value.items() for text in pair)
+    return isinstance(value, Mapping) and all(is_text(text) and text for pair in value.items() for text in pair)
 
 
 def _collection(value: object) -> bool:
@@ -31,21 +31,21 @@ def _collection(value: object) -> bool:
 
 
 def _references(value: object) -> bool:
-    return isinstance(value, Mapping) and all(_text(name) and _texts(parts) for name, parts in value.items())
+    return isinstance(value, Mapping) and all(is_text(name) and _texts(parts) for name, parts in value.items())
 
 
 _Rules = list[tuple[str, str, Callable[[Any], object]]]
 
 # A question mark allows None. Durations, values and conditions are checked when they are converted.
 _RULES: _Rules = [
-    ("key prefix start end after delimiter name lease_value cursor?", "a string of valid Unicode", _text),
-    ("lease tenant? holder? idempotency_key? resume_token?", "a string that is not empty", lambda v: _text(v) and v),
-    ("version if_version", "the version of an entry", lambda v: _text(v) and re.fullmatch("[!#-~]+", v)),
+    ("key prefix start end after delimiter name lease_value cursor?", "a string of valid Unicode", is_text),
+    ("lease tenant? holder? idempotency_key? resume_token?", "a string that is not empty", lambda v: is_text(v) and v),
+    ("version if_version", "the version of an entry", lambda v: is_text(v) and re.fullmatch("[!#-~]+", v)),
     ("if_absent if_present keep_ttl reverse from_now wait idempotent?", "a bool", lambda v: isinstance(v, bool)),
     ("metadata atomic include_values audit scan unique relist returning", "a bool", lambda v: isinstance(v, bool)),
     ("delta initial fencing_token min? max?", "an int", _integer),
     ("limit? offset shard", "an int of at least 0", lambda v: _integer(v) and v >= 0),
-    ("tenant_id tenants?", "a string that is not empty", lambda v: _text(v) and v),
+    ("tenant_id tenants?", "a string that is not empty", lambda v: is_text(v) and v),
     ("replication_factor? shards max_visited? count_up_to?", "a positive int", lambda v: _integer(v) and v > 0),
     ("partition_by", '"key", "tag" or "tenant"', lambda v: v in ("key", "tag", "tenant")),
     (
@@ -56,10 +56,10 @@ _RULES: _Rules = [
     ("consistency?", '"one", "quorum" or "all"', lambda v: v in ("one", "quorum", "all")),
     ("expires_at?", "a datetime after 1970", lambda v: isinstance(v, datetime) and v.year > 1970),
     ("keys compare then otherwise", "a collection", _collection),
-    ("addresses", "at least one HOST:PORT or URL", lambda v: isinstance(v, Collection) and v and all(map(_text, v))),
+    ("addresses", "at least one HOST:PORT or URL", lambda v: isinstance(v, Collection) and v and all(map(is_text, v))),
     ("values set? add? append?", "a mapping", lambda v: isinstance(v, Mapping)),
     ("resume_tokens?", "a mapping from tenant ids to resume tokens that are not empty", _tokens),
-    ("order_by?", "a field, or a list of fields", lambda v: (_text(v) and v) or _texts(v)),
+    ("order_by?", "a field, or a list of fields", lambda v: (is_text(v) and v) or _texts(v)),
     ("fields remove?", 'a list of fields, such as ["status", "placed"]', _texts),
     ("include?", 'a mapping from names to a prefix and fields, as in {"by": ["user/", "author"]}', _references),
     ("margin?", "seconds or a timedelta", lambda v: isinstance(v, int | float | timedelta)),

@@ -53,7 +53,7 @@ def _convert(value: Any) -> object:
         case Decimal():
             raise _NeedsDigits
         case datetime() if value.utcoffset() is None:
-            raise ValueError("the time has no zone, want one such as datetime.now(timezone.utc)")
+            return value.isoformat()  # Conditions take it for UTC, and it comes back as it was.
         case datetime():
             return value.astimezone(timezone.utc).isoformat()  # RFC 3339 has no offsets with seconds.
         case date():
@@ -73,16 +73,21 @@ def _convert(value: Any) -> object:
 _JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_convert)
 
 
+def _utf8(json_text: str) -> bytes:
+    """Encode JSON. Half a surrogate pair, which JavaScript leaves when it cuts an emoji, becomes an escape again."""
+    return json_text.encode(errors="backslashreplace")
+
+
 def to_json(value: object) -> bytes:
     try:
-        return _JSON.encode(value).encode()
+        return _utf8(_JSON.encode(value))
     except _NeedsDigits:
-        return _with_digits(value).encode()
+        return _utf8(_with_digits(value))
 
 
 def to_exact_json(value: object) -> bytes:
     """Return the JSON of an application's value, which may have floats from `to_float`."""
-    return _with_digits(value).encode() if _Rounded.alive and _has_rounded(value) else to_json(value)
+    return _utf8(_with_digits(value)) if _Rounded.alive and _has_rounded(value) else to_json(value)
 
 
 def _has_rounded(value: object) -> bool:
@@ -118,7 +123,7 @@ def _with_digits(value: Any) -> str:
 class Codec:
     """Stores strings as UTF-8, and other values, also dataclasses, as JSON. Subclass it for other formats.
 
-    A Decimal is a number with all its digits. A date, and a datetime with a zone, are text by RFC 3339, in UTC.
+    A Decimal is a number with all its digits. A date and a datetime are text by ISO 8601, in UTC if it has a zone.
     A UUID is text in lower case, with hyphens. A member of an Enum is its value.
     """
 
@@ -175,7 +180,8 @@ def _member(kind: Any, value: object) -> object:
 
 def _parse_time(text: str) -> datetime:
     # Python 3.10 reads no "Z", and only fractions of three or six digits. Postgres and Go write others.
-    with_microseconds = re.sub(r"\.\d+", lambda fraction: f"{fraction[0]:0<7.7}", text)
+    # JavaScript's Temporal appends the zone's name in brackets.
+    with_microseconds = re.sub(r"\.\d+", lambda fraction: f"{fraction[0]:0<7.7}", text.partition("[")[0])
     return datetime.fromisoformat(with_microseconds.replace("Z", "+00:00"))
 
 

@@ -65,6 +65,7 @@ async def put(
     """Write a value: bytes as they are, and by default a string as UTF-8 and anything else as JSON.
 
     The value expires after `ttl`, at `expires_at`, or with `keep_ttl` when the old value would have; otherwise never.
+    An `expires_at` without a zone is this machine's local time, as `datetime.now()` returns it.
     The write takes effect at most once, however often the client retries. Pass an `idempotency_key` to extend that
     to your own repetitions of the call. `idempotent` overrides the client's option.
 

@@ -12,7 +12,7 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from ._arguments import check
+from ._arguments import check, is_text
 from ._codec import to_exact_json, to_json
 from ._errors import InvalidRequest
 from ._interruptions import raise_if_interruption
@@ -93,6 +93,8 @@ def member(name: object, value: bytes) -> bytes:
 def _name(name: object) -> bytes:
     if not isinstance(name, str):
         raise ValueError(f"a name has the type {type(name).__name__}, want a string")
+    if not is_text(name):
+        raise ValueError("a name has half a surrogate pair, want valid Unicode")
     return to_json(name)
 
 
@@ -152,6 +154,8 @@ def _value(value: object) -> bytes:
     match value:
         case Enum():
             return _value(value.value)
+        case str() if not is_text(value):
+            raise ValueError("the text has half a surrogate pair, want valid Unicode")
         case str() | int() | date() | UUID() | None:
             return to_json(value)
         case float() if math.isfinite(value):
