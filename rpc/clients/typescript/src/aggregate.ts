@@ -32,7 +32,7 @@ export interface Aggregate {
   /** A value for each field of `by`. */
   values: Plain[];
   count: number;
-  /** The exact sum of each field: an integer as a bigint, and any other as text, such as `"2.10"`. */
+  /** The exact sum of each field, as `Entry.json` would return that number. */
   sum: Sums;
   /** The lowest value of each field, or null if no entry has one. */
   min: Record<string, Plain>;

@@ -1,9 +1,9 @@
 // JavaScript checks no types. An argument that the client would ignore or misread must fail its call instead.
 
 import { invalid } from "./errors.js";
+import { millisecondsOf, unixMsOf } from "./time.js";
+import { tagOf } from "./type-tag.js";
 
-/** Returns the built-in type of a value. Unlike `instanceof`, that also works across realms, as under Jest. */
-export const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
 /** Returns the entries of a Map or of a plain object. */
 export const entriesOf = (value: any): [any, any][] => (tagOf(value) === "Map" ? [...value] : Object.entries(value));
 export const fitsHeader = (text: string) => !/^ | $|[\0-\x1f\x7f]/.test(text);
@@ -24,13 +24,14 @@ const name = optional(["text that is not empty", (v) => TEXT[1](v) && v]);
 const callback = optional(FUNCTION);
 const flag = optional(["true or false", (v) => typeof v === "boolean"]);
 const list = optional(["an array", Array.isArray]);
-const ttl = optional(["positive, finite milliseconds", (v) => Number.isFinite(v) && v > 0]);
-const timeout = optional(["positive milliseconds", (v) => typeof v === "number" && v > 0]);
+const duration = ([want, holds]: Rule) => optional([`${want}, or such a Duration`, (v) => holds(millisecondsOf(v))]);
+const ttl = duration(["positive, finite milliseconds", (v) => Number.isFinite(v) && v > 0]);
+const timeout = duration(["positive milliseconds", (v) => typeof v === "number" && v > 0]);
 const consistency = optional(["one, quorum or all", (v) => ["one", "quorum", "all"].includes(v)]);
-const expiresAt = optional(["a Date after 1970", (v) => tagOf(v) === "Date" && v > 0]);
+const expiresAt = optional(["a Date or a time of Temporal after 1970", (v) => unixMsOf(v) > 0]);
 const limit = optional(["a whole number", (v) => typeof v === "number" && v >= 0 && Math.floor(v) === v]);
 const positiveLimit = optional(["a whole number of at least 1", (v) => limit[1](v) && v > 0]);
-const margin = optional(["milliseconds", Number.isFinite]);
+const margin = duration(["milliseconds", Number.isFinite]);
 const isInt64 = (v: unknown) => (typeof v === "bigint" ? BigInt.asIntN(64, v) === v : Number.isSafeInteger(v));
 export const INT64: Rule = ["a safe integer or a bigint of 64 bits", isInt64];
 const int64 = optional(INT64);
@@ -88,7 +89,7 @@ export const FIELDS = {
   deleteMany: { ...transact, consistency },
   deleteRange: { ...transact, consistency },
   "key range": bounds,
-  // The coordinator takes a limit of 0 and an empty end for no bound, although both select no key.
+  // A limit of 0 and an empty end would count as no bound, although both select no key.
   "range of a commit": { ...bounds, limit: positiveLimit },
   "range to delete": { ...bounds, limit: positiveLimit, end: name },
   increment: { ...commit, ...counter },
@@ -144,7 +145,7 @@ export function checked<T extends object>(kind: keyof typeof FIELDS, given: T, s
   for (const field in given) if (!Object.hasOwn(rules, field)) throw refuse(`the field ${field}`);
   const copy: Record<string, any> = {};
   for (const field in rules) if (field in given) copy[field] = expect(field, given[field as keyof T], rules[field]);
-  copy.expiresAt &&= new Date(copy.expiresAt);
+  copy.expiresAt &&= new Date(unixMsOf(copy.expiresAt));
   return copy as T;
 }
 

@@ -3,6 +3,7 @@ import { amend, BatchError, hasReason, PairDBError } from "./errors.js";
 import { type Attempt, readJson, rejectionOf, type Reply, type Request } from "./http.js";
 import { defaultLevel, put } from "./keys.js";
 import type { Expiry, Idempotence, KeyOptions } from "./options.js";
+import { millisecondsOf, unixMsOf } from "./time.js";
 import type { SendOptions, Transport } from "./transport.js";
 import type { Entry, EntryBody, Value } from "./value.js";
 
@@ -82,10 +83,11 @@ export async function putMany(transport: Transport, pairs: Iterable<[string, Val
 }
 
 async function putBatch(transport: Transport, batch: [string, Buffer][], options: PutManyOptions & SendOptions) {
-  const { ttl, expiresAt, keepTtl, consistency = defaultLevel(transport, keepTtl) } = options;
+  const { expiresAt, keepTtl, consistency = defaultLevel(transport, keepTtl) } = options;
+  const ttl = millisecondsOf(options.ttl);
   // The route for batches has only whole seconds, and its base64 could take a large value over the limit of a proxy.
   if ((ttl ?? 0) % 1000 !== 0 || itemBytes(batch[0]!) > MAX_BYTES) return putEach(transport, batch, options);
-  const expiry = { ttl_seconds: ttl && ttl / 1000, expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
+  const expiry = { ttl_seconds: ttl && ttl / 1000, expires_at_ms: expiresAt && unixMsOf(expiresAt), keep_ttl: keepTtl };
   const items = batch.map(([key, value]) => ({ key, value: value.toString("base64"), ...expiry }));
   return writeBatch(transport, items, { ...options, consistency });
 }

@@ -4,6 +4,7 @@ import { readJson, type Reply } from "./http.js";
 import type { KeyRange } from "./key-range.js";
 import type { Expiry, WriteOptions } from "./options.js";
 import { decodeSums, EncodedPatch, type Patch, type Sums } from "./patch.js";
+import { type Duration, millisecondsOf, unixMsOf } from "./time.js";
 import type { Transport } from "./transport.js";
 import type { Entry, EntryBody, Value, Values } from "./value.js";
 
@@ -42,7 +43,7 @@ export interface IncrementOptions {
   min?: bigint | number | undefined;
   max?: bigint | number | undefined;
   /** Milliseconds until a counter that this increment creates expires, rounded up to seconds. */
-  ttl?: number | undefined;
+  ttl?: Duration | undefined;
 }
 
 export interface Committed {
@@ -220,8 +221,8 @@ function encodeStep(values: Values, given: Step): EncodedStep {
     return { kind: "KIND_READ_RANGE", range: encodeRange(step.getRange), include_values: step.values ?? true };
   }
   const { ttl, expiresAt, keepTtl }: Expiry = step;
-  const ttl_seconds = ttl && Math.max(Math.ceil(ttl / 1000), 1); // 0 would mean never.
-  const expiry = { ttl_seconds, expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl };
+  const ttl_seconds = ttl && Math.max(Math.ceil(millisecondsOf(ttl) / 1000), 1); // 0 would mean never.
+  const expiry = { ttl_seconds, expires_at_ms: expiresAt && unixMsOf(expiresAt), keep_ttl: keepTtl };
   if ("put" in step) {
     const value = values.encode(step.put, step.value).toString("base64");
     return { kind: "KIND_WRITE", key: step.put, value, ...expiry };

@@ -1,6 +1,8 @@
 // The fields of a record's type, by which the compiler checks queries and patches. `unknown` and `any` check nothing.
 
-export type Scalar = string | number | bigint | boolean | Date;
+import type { Time } from "./time.js";
+
+export type Scalar = string | number | bigint | boolean | Time;
 
 /** A field's path, with the type of its value. */
 type Field = { path: string; value: unknown };

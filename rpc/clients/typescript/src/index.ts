@@ -18,6 +18,7 @@ export type { Edits, Patch, Sums } from "./patch.js";
 export type { QueryOptions, QueryPage, QueryPageOptions } from "./query.js";
 export type { CountOptions } from "./selection.js";
 export type { CreateTenantOptions, Limit, Limits, PartitionRule, Tenant, TenantLimits } from "./tenants.js";
+export type { Duration, Time } from "./time.js";
 export type { Transaction, TransactOptions } from "./transact.js";
 export type { Codec, Entry, Value } from "./value.js";
 export type { Change, WatchOptions, WatchUpdate } from "./watch.js";

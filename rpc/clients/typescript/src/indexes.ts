@@ -73,7 +73,7 @@ export async function createIndex(
   using scope = transport.scope(options.signal);
   for (let polls = 1; !index.usable; polls++) {
     const pause = backoff(polls);
-    if (options.timeout && remaining().timeout! - pause <= slackOf(options.timeout)) {
+    if (options.timeout && remaining().timeout! - pause <= slackOf(transport.timeout(options))) {
       throw new PairDBError("INDEX_BUILDING", `${name} is declared, but not yet built; see: coordinator index list`);
     }
     await scope.sleep(pause);

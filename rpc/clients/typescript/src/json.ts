@@ -1,8 +1,8 @@
 // JSON with exact numbers.
 
-import { tagOf } from "./arguments.js";
 import { invalid } from "./errors.js";
 import { ExactNumber, isRounded } from "./exact-number.js";
+import { tagOf } from "./type-tag.js";
 
 /**
  * A double holds any number with up to 15 digits, and an exponent of up to two. This finds the others, where a value

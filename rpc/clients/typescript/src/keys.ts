@@ -3,6 +3,7 @@ import { hasReason, invalid } from "./errors.js";
 import { readJson, type Reply, requireNoContent, versioned } from "./http.js";
 import type { KeyRange } from "./key-range.js";
 import type { CallOptions, Consistency, Expiry, KeyOptions, WriteOptions } from "./options.js";
+import { millisecondsOf, unixMsOf } from "./time.js";
 import type { Transport } from "./transport.js";
 import { dateOf, type Entry, type EntryBody, type Value } from "./value.js";
 
@@ -168,8 +169,9 @@ function change(transport: Transport, key: string, options: PutOptions, body?: B
   const conditions = [ifAbsent, ifPresent, ifVersion].filter(Boolean).length;
   if (conditions > 1) throw invalid("more than one of ifAbsent, ifPresent and ifVersion is set");
   const { consistency = defaultLevel(transport, conditions > 0 || keepTtl), ttl, expiresAt } = options;
-  const fields = { key, consistency, expires_at_ms: expiresAt?.getTime(), keep_ttl: keepTtl || undefined };
-  const ttl_ms = ttl && Math.ceil(ttl);
+  const expires_at_ms = expiresAt && unixMsOf(expiresAt);
+  const fields = { key, consistency, expires_at_ms, keep_ttl: keepTtl || undefined };
+  const ttl_ms = ttl && Math.ceil(millisecondsOf(ttl));
   const if_none_match = ifAbsent ? "*" : undefined;
   const if_match = ifPresent ? "*" : ifVersion && `"${ifVersion}"`;
   const op = body ? "put" : "delete";

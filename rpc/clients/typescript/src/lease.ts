@@ -5,6 +5,7 @@ import { events, reconnecting } from "./events.js";
 import { type Attempt, readJson, type Reply, type Request, requireNoContent } from "./http.js";
 import type { CallOptions } from "./options.js";
 import { backoff, Scope } from "./scope.js";
+import { type Duration, millisecondsOf } from "./time.js";
 import type { Transport } from "./transport.js";
 
 /** Milliseconds for which one request waits at a coordinator. A silent coordinator is noticed only afterwards. */
@@ -16,9 +17,9 @@ const TICK = 250;
 
 export interface LeaseOptions extends CallOptions {
   /** Milliseconds for which the lease stays taken after its holder dies. The default is 15,000. */
-  ttl?: number | undefined;
+  ttl?: Duration | undefined;
   /** A lease that cannot be renewed counts as lost this many milliseconds early, which leaves time to stop. */
-  margin?: number | undefined;
+  margin?: Duration | undefined;
   /** The default is a random name. Two callers with the same name have the lease together. */
   holder?: string | undefined;
   /** Up to 1 KiB of text that others see, such as the holder's address. */
@@ -66,8 +67,10 @@ class Claim {
   constructor(
     private readonly transport: Transport,
     private readonly name: string,
-    { ttl = 15_000, margin = 0, holder, value }: LeaseOptions,
+    { holder, value, ...durations }: LeaseOptions,
   ) {
+    const ttl = millisecondsOf(durations.ttl) ?? 15_000;
+    const margin = millisecondsOf(durations.margin) ?? 0;
     if (margin < 0 || margin >= ttl) throw invalid(`margin is ${margin}, want 0 <= margin < ttl, which is ${ttl}`);
     this.usable = ttl - margin;
     this.#terms = { holder: holder ?? randomUUID(), ttl_ms: Math.ceil(ttl), value };

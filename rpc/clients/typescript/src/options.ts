@@ -1,3 +1,4 @@
+import type { Duration, Time } from "./time.js";
 import type { Codec } from "./value.js";
 
 export const DEFAULT_TIMEOUT = 10_000;
@@ -26,7 +27,7 @@ export interface ClientOptions extends Idempotence {
   /** The private key of `cert`, likewise. */
   key?: string | Uint8Array | undefined;
   /** Milliseconds for a call with all its retries. The default is 10,000. */
-  timeout?: number | undefined;
+  timeout?: Duration | undefined;
   /** The default is the coordinator's, normally `quorum`. Instead of `one`, conditions and `keepTtl` use `quorum`. */
   consistency?: Consistency | undefined;
   codec?: Codec | undefined;
@@ -43,7 +44,7 @@ export interface CallOptions {
   /** Ends the call with the reason `CANCELED`. The error of a write says whether the write may have taken effect. */
   signal?: AbortSignal | undefined;
   /** Milliseconds for the call with all its retries, or for each page or connection of a longer call. */
-  timeout?: number | undefined;
+  timeout?: Duration | undefined;
 }
 
 export interface KeyOptions extends CallOptions {
@@ -61,8 +62,8 @@ export interface WriteOptions extends CallOptions, Idempotence {
 /** When a written value expires. Set at most one field. The default is never. */
 export interface Expiry {
   /** Milliseconds until the value expires. Transactions round up to seconds. */
-  ttl?: number | undefined;
-  expiresAt?: Date | undefined;
+  ttl?: Duration | undefined;
+  expiresAt?: Time | undefined;
   /** Keeps the expiry of the value that is replaced. */
   keepTtl?: boolean | undefined;
 }

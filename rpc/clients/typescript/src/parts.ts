@@ -1,8 +1,9 @@
 // Keys from parts. Their format is in users' data, and must never change. ops/docs/api.md defines it.
 
-import { expect, INT64, tagOf, TEXT } from "./arguments.js";
+import { expect, INT64, type Rule, TEXT } from "./arguments.js";
 import { brand } from "./brand.js";
 import { amend, invalid, PairDBError } from "./errors.js";
+import { isWholeMilliseconds, type Time, unixMsOf, yearOf } from "./time.js";
 
 /** The part of a key that becomes its hash tag. Under the partition rule `tag`, its keys share their replicas. */
 export class Tag {
@@ -17,7 +18,10 @@ export class Tag {
 }
 
 /** A number must be a safe integer. It gives the same key as the bigint with its value. */
-export type KeyPart = string | number | bigint | Date | Tag;
+export type KeyPart = string | number | bigint | Time | Tag;
+
+/** A part as `splitKey` returns it. */
+type ReadPart = string | bigint | Date | Tag;
 
 const MAX_KEY_BYTES = 1024;
 const EMPTY_TEXT = "~";
@@ -25,13 +29,17 @@ const EMPTY_TEXT = "~";
 // A URL would lose the segments "." and "..".
 const RESERVED = /[\0-\x1f\x7f/{}~]|^[=@]|^\.(?=\.?$)/g;
 const LETTERS = "abcdefghijklmnopqrstuvwxyz";
+const PART: Rule = [
+  "text, an integer, a Tag, or a time with a year from 1 to 9999",
+  (v) => yearOf(v) >= 1 && yearOf(v) <= 9999,
+];
 
 /**
  * Builds a key from one or more parts. Different parts give different keys, the same as in Go and Python.
  * Integers and times sort by value, so a key also serves as the `start` or `end` of a range. Text does not.
  *
  * Throws `INVALID_REQUEST` for a lone surrogate, a number that is no safe integer, a bigint beyond 64 bits, an empty or
- * second tag, a date outside the years 1 to 9999, and a key of more than 1,024 bytes.
+ * second tag, a time outside the years 1 to 9999 or finer than a millisecond, and a key of more than 1,024 bytes.
  */
 export function makeKey(...parts: KeyPart[]): string {
   return join(parts, "");
@@ -43,7 +51,7 @@ export function keyPrefix(...parts: KeyPart[]): string {
 }
 
 /** Returns the parts of a key, with integers as bigints. Throws `INVALID_REQUEST` unless `makeKey` can return it. */
-export function splitKey(key: string): Exclude<KeyPart, number>[] {
+export function splitKey(key: string): ReadPart[] {
   try {
     const parts = expect("the key", key).split("/").map(verified);
     makeKey(...parts); // The length and the number of tags are limits of the whole key.
@@ -76,10 +84,9 @@ function encode(part: KeyPart, index: number): string {
     expect(place, part.text, ["a tag with well-formed text that is not empty", (text) => TEXT[1](text) && text]);
     return `{${encodeText(part.text)}}`;
   }
-  expect(place, part, ["text, an integer, a Date or a Tag", (value) => tagOf(value) === "Date"]);
-  const time = new Date(part.getTime()); // A subclass may format itself in its own time zone.
-  expect(place, time, ["a year from 1 to 9999", (date) => date.getUTCFullYear() >= 1 && date.getUTCFullYear() <= 9999]);
-  return `@${time.toISOString()}`;
+  expect(place, part, PART);
+  expect(place, part, ['whole milliseconds, as from round("millisecond")', isWholeMilliseconds]);
+  return `@${new Date(unixMsOf(part)).toISOString()}`; // A subclass of Date may format itself in its own time zone.
 }
 
 function encodeText(text: string): string {
@@ -95,7 +102,7 @@ function encodeInteger(integer: bigint): string {
 }
 
 /** Returns the part that is encoded as exactly this segment. */
-function verified(segment: string, index: number): Exclude<KeyPart, number> {
+function verified(segment: string, index: number): ReadPart {
   let cause: unknown;
   try {
     const part = decode(segment);
@@ -107,7 +114,7 @@ function verified(segment: string, index: number): Exclude<KeyPart, number> {
   throw invalid(`${placeOf(index)} is ${shown}, want a part that makeKey has made`, cause);
 }
 
-function decode(segment: string): Exclude<KeyPart, number> {
+function decode(segment: string): ReadPart {
   if (segment.startsWith("{")) return new Tag(decodeText(segment.slice(1, -1)));
   if (segment.startsWith("@")) return new Date(segment.slice(1));
   if (segment.startsWith("=-")) return -BigInt(ninesComplement(segment.slice(3)));

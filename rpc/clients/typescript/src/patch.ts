@@ -4,7 +4,7 @@ import { expect, type Rule } from "./arguments.js";
 import { invalid, type PairDBError } from "./errors.js";
 import { isExactNumber } from "./exact-number.js";
 import type { Closed, Having, Path, PathOf, SingleFields, ValueOf } from "./fields.js";
-import { stringify } from "./json.js";
+import { parse, stringify } from "./json.js";
 import type { Value } from "./value.js";
 import { encodeObject, encodeWhere, isPlain, type Filter } from "./where.js";
 
@@ -39,8 +39,8 @@ type ArrayFieldsOf<T> = {
 };
 type ElementOf<V> = unknown extends V ? Value : V extends readonly (infer Element)[] ? Element : never;
 
-/** The new number in each field of `add`: an integer as a bigint, and any other as exact text, such as `"2.10"`. */
-export type Sums = Record<string, bigint | string>;
+/** The new number in each field of `add`, as `Entry.json` would return it, and so with all its digits. */
+export type Sums = Record<string, number | bigint>;
 
 const EDITS: Rule = ['a plain object that maps fields to values, such as { "address.zip": 1 }', isPlain];
 const INITIAL: Rule = ["a plain object", isPlain];
@@ -95,6 +95,5 @@ function encodeDelta(what: string, delta: unknown): string {
 }
 
 export function decodeSums(sums: Record<string, string> = {}): Sums {
-  const exact = (text: string) => (/^-?\d+$/.test(text) ? BigInt(text) : text);
-  return Object.fromEntries(Object.entries(sums).map(([field, text]) => [field, exact(text)]));
+  return Object.fromEntries(Object.entries(sums).map(([field, text]) => [field, parse(text) as number | bigint]));
 }

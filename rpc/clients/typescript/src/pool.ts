@@ -7,6 +7,7 @@ import { type ClientOptions, DEFAULT_TIMEOUT } from "./options.js";
 import { Places } from "./places.js";
 import { Scope } from "./scope.js";
 import type { Semaphore } from "./semaphore.js";
+import { millisecondsOf } from "./time.js";
 
 /** Each single request in flight needs a connection of its own. Further requests of a tenant queue. */
 const MAX_IN_FLIGHT = 64;
@@ -32,6 +33,6 @@ export class Pool {
     this.coordinators = new Coordinators(options, this.connections, this.open);
     this.comparisons = new Comparisons(this.connections, this.open);
     this.gatherer = new Gatherer(this.coordinators, this.connections);
-    this.tokens = new Tokens(options.token, options.timeout ?? DEFAULT_TIMEOUT);
+    this.tokens = new Tokens(options.token, millisecondsOf(options.timeout) ?? DEFAULT_TIMEOUT);
   }
 }

@@ -8,6 +8,7 @@ import { createInterface } from "node:readline";
 import { Client } from "./client.js";
 import type { IndexOptions } from "./indexes.js";
 import type { ClientOptions } from "./options.js";
+import { type Duration, millisecondsOf } from "./time.js";
 
 export type StorageNode = "storage-1" | "storage-2" | "storage-3";
 
@@ -28,8 +29,8 @@ export interface Cluster extends AsyncDisposable {
   startNode(node: StorageNode): Promise<void>;
   /** Lets the next writes take effect but fail as `in_doubt`. Retries count, too. */
   loseResponses(count: number): Promise<void>;
-  /** Ages values, leases and idempotency keys by some milliseconds. */
-  advance(milliseconds: number): Promise<void>;
+  /** Ages values, leases and idempotency keys by some milliseconds, or by a `Temporal.Duration`. */
+  advance(duration: Duration): Promise<void>;
   /** Restores the state after the start: no keys, only the tenant `default`, no faults. */
   reset(): Promise<void>;
   /** Closes the clients, and waits until the cluster has ended. */
@@ -82,7 +83,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<Cluste
     stopNode: (node) => dev(`nodes/${node}/stop`),
     startNode: (node) => dev(`nodes/${node}/start`),
     loseResponses: (count) => dev(`lose-responses?count=${count}`),
-    advance: (milliseconds) => dev(`clock?advance=${milliseconds}ms`),
+    advance: (duration) => dev(`clock?advance=${millisecondsOf(duration)}ms`),
     reset: () => dev("reset"),
     close,
     [Symbol.asyncDispose]: close,

@@ -15,6 +15,7 @@ import {
 import { Pool } from "./pool.js";
 import { backoff, Scope } from "./scope.js";
 import type { Semaphore } from "./semaphore.js";
+import { millisecondsOf } from "./time.js";
 import { startSpan } from "./trace.js";
 import { Values } from "./value.js";
 
@@ -113,7 +114,7 @@ export class Transport {
   }
 
   timeout(options: CallOptions): number {
-    return options.timeout ?? this.#options.timeout ?? DEFAULT_TIMEOUT;
+    return millisecondsOf(options.timeout ?? this.#options.timeout) ?? DEFAULT_TIMEOUT;
   }
 
   /** Returns the guard for all attempts of a new write. An automatic key without a stamp ends with `tag`. */
@@ -312,7 +313,9 @@ function blamesCoordinator(error: PairDBError): boolean {
 }
 
 /** Returns a function that gives each request of a call what is left of the call's timeout, if it has one. */
-export function sharingTimeout({ signal, timeout }: CallOptions): () => CallOptions {
+export function sharingTimeout(options: CallOptions): () => CallOptions & { timeout: number | undefined } {
+  const { signal } = options;
+  const timeout = millisecondsOf(options.timeout);
   const began = performance.now();
   return () => ({ signal, timeout: timeout && Math.max(began + timeout - performance.now(), 0) });
 }

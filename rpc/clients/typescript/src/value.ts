@@ -1,5 +1,6 @@
-import { expect, tagOf } from "./arguments.js";
+import { expect } from "./arguments.js";
 import { parse, stringify } from "./json.js";
+import { tagOf } from "./type-tag.js";
 
 /** What can be stored: bytes as they are, a string as UTF-8, and plain data as JSON. */
 export type Value = Uint8Array | string | number | bigint | boolean | object | null;
@@ -67,7 +68,7 @@ export class Entry {
    * Any other such number becomes a Number object, which is printed and stored with all its digits.
    */
   json<T = unknown>(): T {
-    return parse(this.text()) as T;
+    return parse(this.text().replace(/^\ufeff/, "")) as T; // Queries skip a byte order mark too.
   }
 
   /** Returns the value of a counter. Throws a SyntaxError if the value is not a decimal integer. */

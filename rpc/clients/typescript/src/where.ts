@@ -2,11 +2,13 @@
 // `undefined`, and turn a Map into {} and NaN into null, so that the query would match other keys.
 // The coordinator checks the names of fields and operators.
 
-import { expect, type Rule, tagOf, TEXT } from "./arguments.js";
+import { expect, type Rule, TEXT } from "./arguments.js";
 import { brand } from "./brand.js";
 import { invalid } from "./errors.js";
 import { isExactNumber } from "./exact-number.js";
 import type { ComparedPathOf, Fields, Path, Scalar, ValueOf } from "./fields.js";
+import { type Time, yearOf } from "./time.js";
+import { tagOf } from "./type-tag.js";
 
 /** What a field can be compared with. A missing field equals `null`. */
 export type Operand = Scalar | null;
@@ -17,10 +19,10 @@ type ArrayOf<Element> = { readonly elements: Element };
 /** What a value of the type `V` can be compared with. JSON has one kind of number, and a time is text. */
 type OperandFor<V> = unknown extends V
   ? Scalar
-  : V extends Date
-    ? Date | string
+  : V extends Time
+    ? Time | string
     : string extends V
-      ? string | Date
+      ? string | Time
       : number extends V
         ? number | bigint
         : bigint extends V
@@ -42,7 +44,7 @@ export type Conditions<V = Scalar> = {
 type OfElement<E> = unknown extends E
   ? Filter | Operators
   : [NonNullable<E>] extends [Scalar]
-    ? Operators<OperandFor<E>> | { readonly "[nocase]": string | Operators<string | Date> }
+    ? Operators<OperandFor<E>> | { readonly "[nocase]": string | Operators<string | Time> }
     : Filter<NonNullable<E>>;
 
 /** The result of `op`. It is a class, so that no parsed JSON can pass for it. */
@@ -95,9 +97,9 @@ const MAX_NESTING = 8;
 const FIELDS: Rule = ['a plain object such as { status: "open" }, anyOf, or an array of those', isPlain];
 const CONDITIONS: Rule = ['a plain object, as in op({ ">=": 5000 })', isPlain];
 const LIST: Rule = ['an array, as in op({ in: ["open", "paid"] })', Array.isArray];
-const OPERAND: Rule = ["text, a finite number, a bigint, a boolean, a Date or null", (v) => v === null || isScalar(v)];
+const OPERAND: Rule = ["text, a finite number, a bigint, a boolean, a time or null", (v) => v === null || isScalar(v)];
 const BARE: Rule = [
-  'text, a finite number, a bigint, a boolean, a Date, or op, as in op({ in: ["open", "paid"] }) or op({ "=": null })',
+  'text, a finite number, a bigint, a boolean, a time, or op, as in op({ in: ["open", "paid"] }) or op({ "=": null })',
   isScalar,
 ];
 
@@ -196,7 +198,8 @@ function isScalar(value: unknown): boolean {
   return ["boolean", "bigint"].includes(typeof value) || Number.isFinite(value) || isTime(value);
 }
 
-/** Reports whether a value is a Date that RFC 3339 can express. Any other would compare as ordinary text. */
-function isTime(value: any): boolean {
-  return tagOf(value) === "Date" && value.getUTCFullYear() >= 0 && value.getUTCFullYear() <= 9999;
+/** Reports whether a value is a time that RFC 3339 can express. Any other would compare as ordinary text. */
+function isTime(value: unknown): boolean {
+  const year = yearOf(value);
+  return year >= 0 && year <= 9999;
 }

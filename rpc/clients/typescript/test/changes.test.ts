@@ -58,13 +58,13 @@ test("a patch creates its key, and returns it", async () => {
   const field = path("votes", "ada@example.com");
   const poll = await db.patch("poll", { add: { [field]: 1 }, initial: {}, returning: true });
   assert.deepEqual(poll.json(), { votes: { "ada@example.com": 1 } });
-  assert.deepEqual(await db.patch("poll", { add: { [field]: 1 }, initial: { votes: 9 } }), { [field]: 2n });
+  assert.deepEqual(await db.patch("poll", { add: { [field]: 1 }, initial: { votes: 9 } }), { [field]: 2 });
 });
 
 test("steps take initial and returning", async () => {
   await db.transact((tx) => tx.patch("a", { add: { n: 1 }, initial: { n: 5 } }));
   const { results } = await db.commit({ then: [{ patch: "a", add: { n: 1 }, returning: true }] });
-  assert.deepEqual([results[0]!.entry?.text(), results[0]!.sums], ['{"n":7}', { n: 7n }]);
+  assert.deepEqual([results[0]!.entry?.text(), results[0]!.sums], ['{"n":7}', { n: 7 }]);
 });
 
 test("a retry without its large record says that it is applied", async () => {

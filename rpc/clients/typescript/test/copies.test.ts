@@ -14,7 +14,7 @@ test("a client takes the operators of another copy of the package", async () => 
   await db.put("user/1", { age: 30 });
   const where = { age: second.op({ ">": 18 }) };
   assert.equal(await db.count({ prefix: "user/", where, scan: true }), 1);
-  assert.deepEqual(await db.patch("user/1", { where, add: { age: 1 } }), { age: 31n });
+  assert.deepEqual(await db.patch("user/1", { where, add: { age: 1 } }), { age: 31 });
   await assert.rejects(db.count({ prefix: "user/", where: JSON.parse(JSON.stringify(where)), scan: true }), /op/);
 });
 

@@ -45,3 +45,13 @@ test("a long number is found wherever a value can begin", async () => {
     }
   }
 });
+
+test("a sum is what json() returns for its field, and serves as that number", async () => {
+  for (const digits of ["10", "20.25", "1.10", LONG, "9007199254740993"]) {
+    await db.put("k", `{"n":${digits}}`);
+    const { n } = await db.patch("k", { add: { n: 0 } });
+    const [total] = await db.aggregate({ prefix: "k", keys: ["k"], where: { n: n! }, sum: ["n"] });
+    const stored = (await db.get("k"))!.json<{ n: number }>().n;
+    assert.deepEqual([n, total?.sum.n], [stored, stored], digits);
+  }
+});

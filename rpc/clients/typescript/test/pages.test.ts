@@ -60,14 +60,14 @@ test("advice is logged once", async (t) => {
 test("an aggregate is exact", async () => {
   await db.putMany({ a: { c: "no", n: 0.1, m: 2n ** 53n + 1n }, b: { c: "no", n: 0.2 }, c: { c: "se" } });
   assert.deepEqual(await db.aggregate({ prefix: "", by: ["c"], sum: ["n"], min: ["m"], max: ["n"], scan: true }), [
-    { values: ["no"], count: 2, sum: { n: "0.3" }, min: { m: 2n ** 53n + 1n }, max: { n: 0.2 } },
-    { values: ["se"], count: 1, sum: { n: 0n }, min: { m: null }, max: { n: null } },
+    { values: ["no"], count: 2, sum: { n: 0.3 }, min: { m: 2n ** 53n + 1n }, max: { n: 0.2 } },
+    { values: ["se"], count: 1, sum: { n: 0 }, min: { m: null }, max: { n: null } },
   ]);
 });
 
 test("an aggregate without groups has one row", async () => {
   const row = { values: [], count: 0, sum: {}, min: {}, max: {} };
-  assert.deepEqual(await db.aggregate({ prefix, sum: ["n"], scan: true }), [{ ...row, sum: { n: 0n } }]);
+  assert.deepEqual(await db.aggregate({ prefix, sum: ["n"], scan: true }), [{ ...row, sum: { n: 0 } }]);
   assert.deepEqual(await db.aggregate({ prefix, scan: true }), [row]);
   assert.deepEqual(await db.aggregate({ prefix, by: ["n"], scan: true }), []);
 });

@@ -44,7 +44,7 @@ test("a run with mixed reads does not commit", async () => {
 });
 
 test("a patch takes from the stock", async () => {
-  assert.equal(await run(2), "{ left: 1n }\n{ left: 1, buyer: 'Ada' }\n");
+  assert.equal(await run(2), "{ left: 1 }\n{ left: 1, buyer: 'Ada' }\n");
 });
 
 test("an order has a key from parts, and takes from the stock", async () => {
@@ -52,7 +52,7 @@ test("an order has a key from parts, and takes from the stock", async () => {
 });
 
 test("a query finds the open order", async () => {
-  assert.equal(await run(4), "order/17\n1 1 undefined\n{ cents: 1200n }\n1\n");
+  assert.equal(await run(4), "order/17\n1 1 undefined\n{ cents: 1200 }\n1\n");
 });
 
 test("the calls with a record's type run", async () => {
@@ -71,6 +71,10 @@ test("the codec validates and converts", async () => {
   assert.equal(await run(8), "1815\n");
 });
 
+test("a date finds a time of Temporal", async () => {
+  assert.equal(await run(9), "1\n");
+});
+
 test("the test passes", async () => {
-  assert.match(await run(9), /pass 1/);
+  assert.match(await run(10), /pass 1/);
 });

@@ -1,0 +1,40 @@
+// Times and durations, as JavaScript has them with and without Temporal. Temporal's objects are known by their tags, so
+// that those of a polyfill or of another realm count too, and so that a program needs no declarations of Temporal.
+
+import { tagOf } from "./type-tag.js";
+
+type Tagged<Name extends string> = { readonly [Symbol.toStringTag]: `Temporal.${Name}` };
+
+/** A Date, or a time or date of Temporal. Without a zone, a time is UTC, and a date is its midnight. */
+export type Time = Date | Tagged<"Instant" | "ZonedDateTime" | "PlainDateTime" | "PlainDate">;
+
+/** Milliseconds, or a `Temporal.Duration`. Its months and years count from today, and its days have 24 hours. */
+export type Duration = number | Tagged<"Duration">;
+
+const hasZone = (value: unknown) => /^Temporal\.(Instant|ZonedDateTime)$/.test(tagOf(value));
+const lacksZone = (value: unknown) => /^Temporal\.PlainDate(Time)?$/.test(tagOf(value));
+
+/** Returns the milliseconds since 1970 of a `Time`, rounded down, or NaN for any other value. */
+export function unixMsOf(time: any): number {
+  if (tagOf(time) === "Date") return time.getTime();
+  if (lacksZone(time)) return time.toZonedDateTime("UTC").epochMilliseconds;
+  return hasZone(time) ? time.epochMilliseconds : NaN;
+}
+
+/** Returns the year of a `Time` in UTC, or NaN for any other value. */
+export const yearOf = (time: unknown) => new Date(unixMsOf(time)).getUTCFullYear();
+
+export function isWholeMilliseconds(time: any): boolean {
+  return hasZone(time) ? time.epochNanoseconds % 1_000_000n === 0n : !time.microsecond && !time.nanosecond;
+}
+
+/** Returns the number for a `Duration`, and any other value as it is. */
+export function millisecondsOf<T>(duration: T): number | Exclude<T, Duration> {
+  if (tagOf(duration) !== "Temporal.Duration") return duration as Exclude<T, Duration>;
+  const today = new Date().toISOString().slice(0, 10);
+  try {
+    return (duration as any).total({ unit: "milliseconds", relativeTo: today });
+  } catch {
+    return NaN; // It ends beyond the calendar, and is refused as any NaN is.
+  }
+}
