@@ -33,7 +33,20 @@ func (g *keyCommands) explainKey(ctx context.Context, cmd *cli.Command) error {
 	if err != nil {
 		return err
 	}
-	return g.out.message(a, g.formatExplanation(a))
+	return g.out.message(a, g.formatExplanation(a)+g.spellingNote(ctx, a))
+}
+
+// spellingNote names the other spelling of an absent key, if that exists.
+func (g *keyCommands) spellingNote(ctx context.Context, a *pb.ExplainResponse) string {
+	// A read of a locked key would end the transaction that the user is looking at.
+	if g.out.json || a.GetLock() != nil {
+		return ""
+	}
+	other := g.otherSpelling(ctx, a.GetKey())
+	if other == "" || !isAbsent(g.probe(ctx, a.GetKey())) {
+		return ""
+	}
+	return paragraphs(fmt.Sprintf("This key is absent, but %q exists.", other))
 }
 
 // partitionNote names the tenant's rule and the key's partition.

@@ -120,6 +120,11 @@ func (g *keyCommands) get(ctx context.Context, cmd *cli.Command) error {
 	a, err := callTraced(ctx, g.conn, pb.CoordinatorServiceClient.ReadKeyValue, &pb.ReadKeyValueRequest{
 		TenantId: g.conn.tenant, Key: args(cmd)[0], Consistency: g.conn.consistency,
 	})
+	if isAbsent(err) {
+		if other := g.otherSpelling(ctx, args(cmd)[0]); other != "" {
+			return fmt.Errorf("%w, but %q exists", err, other)
+		}
+	}
 	if err != nil {
 		return err
 	}

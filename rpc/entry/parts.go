@@ -30,6 +30,9 @@ func (g *Gate) newLister() *listing.Lister {
 		Query: func(ctx context.Context, m coord.Meter, r coord.QueryRequest) (coord.QueryPage, error) {
 			return g.Checker.scopeOf(ctx, r.Tenant).query(ctx, g.engine(), m, r)
 		},
+		MayRead: func(ctx context.Context, tenant, key string) bool {
+			return g.Checker.scopeOf(ctx, tenant).permit(ofKeys, key, false) == nil
+		},
 		Read:      g.readListed,
 		SealToken: g.SealPageToken, OpenToken: g.OpenPageToken,
 		Closed: g.Traffic.Closed, Limiter: g.limiter, Timeout: g.opts.ReadTimeout,

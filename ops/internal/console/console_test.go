@@ -48,6 +48,7 @@ type engine struct {
 	read    coord.ReadRequest // the last one
 	readErr error
 
+	copiesOf  map[string][]coord.Copy // copiesOf replaces copies for some keys.
 	tenants   []coord.Tenant
 	migration coord.MigrationState
 	watch     func(context.Context, coord.WatchRequest, func(coord.WatchUpdate) error) error
@@ -91,12 +92,15 @@ func (e *engine) Outages([]coord.NodeState) []coord.Outage { return nil }
 func (e *engine) Postponed() []coord.MigrationState        { return nil }
 func (e *engine) Counters() coord.Counters                 { return coord.Counters{HintsReplayed: 3, HintsGivenUp: 4} }
 func (e *engine) Explain(_ context.Context, tenant, key string, _ coord.Level) (coord.Explanation, error) {
-	if tenant != "shop" || key != "cart" {
+	if tenant != "shop" || !strings.HasPrefix(key, "cart") {
 		return coord.Explanation{}, fmt.Errorf("%w: %q", coord.ErrTenantNotFound, tenant)
 	}
 	return e.explain, e.err
 }
-func (e *engine) Inspect(context.Context, string, string) ([]coord.Copy, error) {
+func (e *engine) Inspect(_ context.Context, _, key string) ([]coord.Copy, error) {
+	if copies, ok := e.copiesOf[key]; ok {
+		return copies, e.err
+	}
 	return e.copies, e.err
 }
 
@@ -391,6 +395,26 @@ func TestKeyIsShownOnEachReplica(t *testing.T) {
 	for i := range want {
 		if got.Copies[i] != want[i] {
 			t.Errorf("copy %d: %+v\nwant %+v", i, got.Copies[i], want[i])
+		}
+	}
+}
+
+func TestAbsentKeyNamesItsOtherSpelling(t *testing.T) {
+	live := coord.Copy{Highest: true}
+	live.Version.Timestamp = 1
+	deleted := live
+	deleted.Version.Tombstone = true
+	e := threeNodes()
+	e.copiesOf = map[string][]coord.Copy{
+		"cart/=a1": {live}, "cart/2": {live}, "cart/=a2": {deleted}, "cart/=a3": {deleted},
+		"cart/4": {live}, "cart/=a4": {live},
+	}
+	base, _ := serve(t, options(), e)
+	for key, want := range map[string]string{"cart/1": "cart/=a1", "cart/=a2": "cart/2", "cart/3": "", "cart/4": ""} {
+		status, text := ask(t, base, "application/json", `{"tenant":"shop","key":"`+key+`"}`)
+		var got keyResponse
+		if json.Unmarshal([]byte(text), &got) != nil || status != http.StatusOK || got.OtherSpelling != want {
+			t.Errorf("%s: got %d %s, want %q", key, status, text, want)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -19,6 +20,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/rpc/collection"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/spelling"
 	"github.com/pairdb/coordinator/rpc/entry/web"
 )
 
@@ -46,6 +48,8 @@ type keyResponse struct {
 	// Replicas lists the key's replicas in the order in which a read would ask them.
 	Replicas []shownReplica `json:"replicas"`
 	Copies   []shownCopy    `json:"copies"` // Copies holds what each replica stores for the key, in ring order.
+	// OtherSpelling is set if the key is absent, but exists with another spelling of its integers.
+	OtherSpelling string `json:"other_spelling,omitempty"`
 }
 
 type shownReplica struct {
@@ -135,7 +139,25 @@ func inspectKey(ctx context.Context, engine *Engine, q keyRequest) (keyResponse,
 	for i := range copies {
 		a.Copies = append(a.Copies, showCopy(&copies[i]))
 	}
+	if !isLive(copies) {
+		a.OtherSpelling = otherSpelling(ctx, engine, q)
+	}
 	return a, nil
+}
+
+// otherSpelling returns a live key that only spells the integers of the requested one in another way, or "".
+func otherSpelling(ctx context.Context, engine *Engine, q keyRequest) string {
+	for _, other := range spelling.Others(q.Key) {
+		if copies, err := engine.Replicas.Inspect(ctx, q.Tenant, other); err == nil && isLive(copies) {
+			return other
+		}
+	}
+	return ""
+}
+
+// isLive reports whether the highest of a key's copies has a value.
+func isLive(copies []coord.Copy) bool {
+	return slices.ContainsFunc(copies, func(c coord.Copy) bool { return c.Highest && c.Version.Live(time.Now()) })
 }
 
 func showCopy(held *coord.Copy) shownCopy {

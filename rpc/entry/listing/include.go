@@ -11,6 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord/decimal"
 	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/entry/check"
+	"github.com/pairdb/coordinator/rpc/entry/spelling"
 	"github.com/pairdb/coordinator/rpc/internal/keypart"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -23,7 +24,7 @@ const (
 )
 
 // Reference says which key each result of a query refers to: the prefix, and then the values of the fields as the parts
-// of a key.
+// of a key. If that key is absent, one with another spelling of these parts' integers takes its place.
 type Reference struct {
 	Name, Prefix string
 	Fields       []string
@@ -177,14 +178,106 @@ func (l *Lister) include(
 	if matches.Records, err = l.readRecords(ctx, m, q.Tenant, keys, room); err != nil {
 		return err
 	}
-	for _, r := range matches.Included {
-		for i, key := range r.Keys {
-			if _, exists := slices.BinarySearch(matches.Records.Keys, key); !exists {
-				r.Keys[i] = ""
-			}
+	others := l.otherSpellings(ctx, q, matches.Included)
+	if lacksOneOf(&matches.Records, others) {
+		// The keys that were found are read again, because two reads could show half of a transaction.
+		if keys, err = withOthers(keys, others); err != nil {
+			return err
+		}
+		if matches.Records, err = l.readRecords(ctx, m, q.Tenant, keys, room); err != nil {
+			return err
 		}
 	}
+	matches.resolve(others)
 	return nil
+}
+
+// referredKey is a key of the Reference with some index. Its prefix says which of its integers come from fields.
+type referredKey struct {
+	reference int
+	key       string
+}
+
+// otherSpellings returns the keys that stand in for a referred key if that is absent, as user/1 does for user/=a1.
+// It leaves out those beyond the caller's grants, which must not fail a page that names only permitted keys.
+func (l *Lister) otherSpellings(ctx context.Context, q *Query, all []Referred) map[referredKey][]string {
+	others := map[referredKey][]string{}
+	for i, r := range all {
+		prefix := q.Include[i].Prefix
+		for _, key := range r.Keys {
+			if _, known := others[referredKey{i, key}]; known || key == "" {
+				continue
+			}
+			var usable []string
+			for _, parts := range spelling.Others(key[len(prefix):]) {
+				if other := prefix + parts; check.Key(other, false) == nil && l.MayRead(ctx, q.Tenant, other) {
+					usable = append(usable, other)
+				}
+			}
+			others[referredKey{i, key}] = usable
+		}
+	}
+	return others
+}
+
+// lacksOneOf reports whether a key that has other spellings is absent.
+func lacksOneOf(records *coord.KeysPage, others map[referredKey][]string) bool {
+	for referred, spellings := range others {
+		if len(spellings) > 0 && !has(records, referred.key) {
+			return true
+		}
+	}
+	return false
+}
+
+func has(records *coord.KeysPage, key string) bool {
+	_, found := slices.BinarySearch(records.Keys, key)
+	return found
+}
+
+// withOthers returns some keys and their other spellings, each once, in ascending order.
+func withOthers(keys []string, others map[referredKey][]string) ([]string, error) {
+	for _, spellings := range others {
+		keys = append(keys, spellings...)
+	}
+	slices.Sort(keys)
+	keys = slices.Compact(keys)
+	if len(keys) >= coord.MaxNamedKeys {
+		return nil, check.Invalid("with both spellings of each integer, include refers to %d keys, "+
+			"want fewer than %d; lower the limit", len(keys), coord.MaxNamedKeys)
+	}
+	return keys, nil
+}
+
+// resolve replaces each key of Included by the first of its spellings that Records has, or by "".
+// It drops the records to which no result refers then.
+func (m *Matches) resolve(others map[referredKey][]string) {
+	exists := func(key string) bool { return has(&m.Records, key) }
+	used := map[string]bool{}
+	for i, r := range m.Included {
+		for j, key := range r.Keys {
+			if !exists(key) {
+				spellings := others[referredKey{i, key}]
+				r.Keys[j] = ""
+				if first := slices.IndexFunc(spellings, exists); first >= 0 {
+					r.Keys[j] = spellings[first]
+				}
+			}
+			used[r.Keys[j]] = true
+		}
+	}
+
+	all := m.Records
+	m.Records = coord.KeysPage{Ordered: true}
+	for _, v := range all.Values { // Every record has its value.
+		if i := v.Index; used[all.Keys[i]] {
+			v.Index = len(m.Records.Keys)
+			m.Records.Keys = append(m.Records.Keys, all.Keys[i])
+			m.Records.Types = append(m.Records.Types, all.Types[i])
+			m.Records.Metadata = append(m.Records.Metadata, all.Metadata[i])
+			m.Records.Values = append(m.Records.Values, v)
+		}
+	}
 }
 
 // readRecords reads some keys at one moment, under the caller's grants. Each costs as much as a get.

@@ -29,6 +29,8 @@ type Lister struct {
 	List func(context.Context, coord.Meter, coord.KeysRequest) (coord.KeysPage, error)
 	// Query asks the engine for one page of a query.
 	Query func(context.Context, coord.Meter, coord.QueryRequest) (coord.QueryPage, error)
+	// MayRead reports whether the caller's grants cover a key.
+	MayRead func(ctx context.Context, tenant, key string) bool
 	// Read reads a key from a quorum as a part of a page, and returns a collection as JSON.
 	Read func(ctx context.Context, page *limit.Meter, tenant, key string) (coord.ReadResult, error)
 	// SealToken returns the form in which a client gets a page token, and OpenToken is its inverse.

@@ -60,6 +60,51 @@ func TestPageComesWithItsTotalAndItsRecordsByEveryRoute(t *testing.T) {
 	})
 }
 
+func TestIncludeFindsEitherSpellingOfAnInteger(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		for i, author := range []string{`1`, `2`, `3`, `"2"`, `"3"`, `-4`, `5`, `"01"`, `6`} {
+			s.putDocument(fmt.Sprint("post/", i), `{"org":9,"author":`+author+`}`)
+		}
+		for _, key := range strings.Fields("u:1 u:=a2 u:3 u:=a3 u:-4 u:6 u:=a6 m/=a9/1 m/9/2 m/9/=a3") {
+			s.putDocument(key, key)
+		}
+		for route, query := range queriers(s, "") {
+			for include, want := range map[string]string{
+				including(route, "u:", `"author"`): "u:1,u:=a2,u:=a3,u:=a2,u:3,u:-4,,,u:=a6 " +
+					"u:-4 u:1 u:3 u:=a2 u:=a3 u:=a6",
+				including(route, "m/", `"org","author"`): "m/=a9/1,m/9/2,m/9/=a3,m/9/2,m/9/=a3,,,, " +
+					"m/9/2 m/9/=a3 m/=a9/1",
+			} {
+				page, failed := query(`[]`, `"prefix":"post/","scan":true,`+include)
+				got := strings.Join(page.Included["by"], ",")
+				for _, r := range page.Records {
+					got += fmt.Sprintf(" %s", r.Value)
+				}
+				if got != want {
+					s.t.Errorf("%s: %+v\ngot  %s\nwant %s", route, failed, got, want)
+				}
+			}
+		}
+	})
+}
+
+func TestIncludeSkipsASpellingOutsideTheGrant(t *testing.T) {
+	t.Parallel()
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		s := newGuardedSite(t)
+		for _, id := range []string{"1", "2"} {
+			s.putDocument("user/"+id, "{}")
+			s.putDocument("post/"+id, `{"author":`+id+`}`)
+		}
+		for route, query := range queriers(s, s.sign(granting("read:post/", "read:user/=a", "read:user/2"))) {
+			page, failed := query(`[]`, `"prefix":"post/","scan":true,`+including(route, "user/", `"author"`))
+			if got := strings.Join(page.Included["by"], ","); got != ",user/2" || len(page.Records) != 1 {
+				t.Errorf("%s: the page is %+v, with %+v", route, page, failed)
+			}
+		}
+	})
+}
+
 func TestIncludedKeyOutsideTheGrantFailsThePage(t *testing.T) {
 	t.Parallel()
 	cluster.InVirtualTime(t, func(t *testing.T) {
@@ -179,6 +224,7 @@ func TestEachNamedOrIncludedKeyCostsAGet(t *testing.T) {
 		var names []string
 		for i := range keys {
 			s.putDocument(fmt.Sprint("d/", i), fmt.Sprintf(`{"u":%d}`, i%users))
+			s.putDocument(fmt.Sprint("u/=a", i%users), "{}")
 			names = append(names, fmt.Sprintf(`"d/%d"`, i))
 		}
 		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate))})
@@ -187,6 +233,8 @@ func TestEachNamedOrIncludedKeyCostsAGet(t *testing.T) {
 			for fields, want := range map[string]int64{
 				among(route, strings.Join(names, ",")):         keys,
 				`"scan":true,` + including(route, "u/", `"u"`): users,
+				// These keys are absent, so they are read again with their other spellings.
+				`"scan":true,` + including(route, "v/", `"u"`): 3 * users,
 			} {
 				cost := int64(s.costOf(func() { query(`[]`, `"prefix":"d/",`+fields) }))
 				if cost < want || cost > want+4 {
