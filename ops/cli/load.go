@@ -29,11 +29,13 @@ func (g *loadCommand) command() *cli.Command {
 		Description: `With -key, FILE has documents: JSON Lines, a JSON array, or CSV with a header.
 
   coordinator load -key 'user/{id}' users.json
-  coordinator load -key 'order/{id}' -number cents orders.csv
+  coordinator load -key 'order/{id}' -number cents -boolean paid orders.csv
 
-A name in braces is a field, and {{ and }} stand for braces. The $oid, $date and
-numbers of mongoexport become plain JSON. The cells of CSV are text, except for
-the columns of -number. An empty cell is a missing field.
+A name in braces is a field, and {{ and }} stand for braces. A field is escaped
+as one part of the key, unless it is the whole template. A document fails if an
+earlier one has its key. The ids, dates and numbers of mongoexport become plain
+JSON. The cells of CSV are text, except for the columns of -number, -boolean and
+-json-cell. An empty cell is a missing field, and "" is the empty text.
 
 Without -key, each line is {"key":"...","value":"..."}, as dump prints it. The
 value may also be a JSON object or array, or "value_base64" may replace it.
@@ -42,10 +44,11 @@ collection has "type" (hash, set, zset or list) and "members" instead of a
 value. Both are written at least at consistency quorum. "db" is a database of
 the Redis protocol. "key_base64" replaces "key" if that is empty or not text.
 A line with any other field, or with the same field twice, fails.
+Of two lines with one key, the later wins.
 
-With - as FILE, load reads standard input. If a key occurs twice, the later
-value wins. Writes that fail because of overload or a missing quorum are
-retried. Loading a file again is safe if nobody else writes the same keys.`,
+With - as FILE, load reads standard input. Writes that fail because of overload
+or a missing quorum are retried. Loading a file again is safe if nobody else
+writes the same keys.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key",
 			&cli.GenericFlag{
 				Name: "key", Value: keyFlag{&g.opts.Key, &g.conn.endpoint.Key}, Sources: fromEnv(keyVariable),
@@ -57,10 +60,10 @@ retried. Loading a file again is safe if nobody else writes the same keys.`,
 				Name: "format", Destination: &g.format,
 				Usage: "`FORMAT` of the documents: json or csv; default: csv for *.csv and *.tsv",
 			},
-			&cli.GenericFlag{
-				Name: "number", Value: (*texts)(&g.opts.Numbers),
-				Usage: "`NAME` of a column of CSV that has numbers; can be repeated",
-			},
+			textsFlag(&g.opts.Numbers, "number", "`NAME` of a column of CSV that has numbers"),
+			boolFlag(&g.opts.DecimalComma, "decimal-comma", "the cells of -number look like 1234,5 or 1.234,5"),
+			textsFlag(&g.opts.Booleans, "boolean", "`NAME` of a column of CSV that has true or false, t or f, 1 or 0"),
+			textsFlag(&g.opts.JSONCells, "json-cell", "`NAME` of a column of CSV that has JSON"),
 			concurrencyFlag(&g.opts.Concurrency, writesInFlight),
 			maxErrorsFlag(&g.opts.MaxErrors, "records")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
@@ -75,15 +78,31 @@ retried. Loading a file again is safe if nobody else writes the same keys.`,
 func (g *loadCommand) chooseFormat(path string) error {
 	extension := strings.ToLower(filepath.Ext(path))
 	g.opts.CSV = g.format == "csv" || (g.format == "" && (extension == ".csv" || extension == ".tsv"))
+	typeFlag := g.typeFlag()
 	switch {
 	case g.format != "" && g.format != "json" && g.format != "csv":
 		return wrongUsage("-format is %q, want json or csv", g.format)
-	case g.opts.Key == nil && (g.format == "csv" || len(g.opts.Numbers) > 0):
+	case g.opts.Key == nil && (g.format == "csv" || typeFlag != ""):
 		return wrongUsage("CSV needs -key, such as -key 'user/{id}'")
-	case len(g.opts.Numbers) > 0 && !g.opts.CSV:
-		return wrongUsage("-number is only for CSV; if the file is CSV, add -format csv")
+	case typeFlag != "" && !g.opts.CSV:
+		return wrongUsage("%s is only for CSV; if the file is CSV, add -format csv", typeFlag)
+	case g.opts.DecimalComma && len(g.opts.Numbers) == 0:
+		return wrongUsage("-decimal-comma needs -number, which names a column with numbers")
 	}
 	return nil
+}
+
+// typeFlag returns one of the given flags that say what a column has, or "".
+func (g *loadCommand) typeFlag() string {
+	switch {
+	case len(g.opts.Numbers) > 0:
+		return "-number"
+	case len(g.opts.Booleans) > 0:
+		return "-boolean"
+	case len(g.opts.JSONCells) > 0:
+		return "-json-cell"
+	}
+	return ""
 }
 
 func (g *loadCommand) run(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {

@@ -62,9 +62,8 @@ func (t *KeyTemplate) decodeDocument(text []byte) (Entry, error) {
 		return Entry{}, textfile.ErrEncoding
 	}
 	document := jsontext.Value(text)
-	err := document.Compact(jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false))
-	if err != nil {
-		return Entry{}, fmt.Errorf("invalid JSON: %.200w", err)
+	if err := compact(&document); err != nil {
+		return Entry{}, err
 	}
 	if document.Kind() != '{' {
 		return Entry{}, fmt.Errorf("the document is %.40s, want a JSON object", document)
@@ -75,4 +74,12 @@ func (t *KeyTemplate) decodeDocument(text []byte) (Entry, error) {
 		return Entry{}, err
 	}
 	return t.entry(plain)
+}
+
+// compact checks a JSON value, and removes the spaces between its tokens.
+func compact(value *jsontext.Value) error {
+	if err := value.Compact(jsontext.AllowDuplicateNames(false), jsontext.AllowInvalidUTF8(false)); err != nil {
+		return fmt.Errorf("invalid JSON: %.200w", err)
+	}
+	return nil
 }

@@ -48,10 +48,13 @@ func readRecords(input io.Reader, opts LoadOptions, sink recordSink) error {
 
 	// In JSON Lines, a damaged line fails alone. Any other layout has no place at which to go on.
 	isLines := start[0] == '{' && (len(first) == headBytes || jsontext.Value(start).IsValid(lenient()))
+	endsAtCR := bytes.Contains(start, []byte("}\r{"))
 	switch {
+	case opts.Key == nil && endsAtCR:
+		return errors.New("the lines end with CR alone; save the file with LF or CRLF")
 	case opts.Key == nil:
 		return readLines(whole, blank, decodeRecord, sink)
-	case isLines:
+	case isLines && !endsAtCR:
 		return readLines(whole, blank, opts.Key.decodeDocument, sink)
 	}
 	return readDocuments(whole, blank, opts.Key, sink)

@@ -66,7 +66,7 @@ func TestTenTimesAsManyDocumentsTakeNoMoreMemory(t *testing.T) {
 }
 
 func TestMissingQuoteDoesNotFillTheMemory(t *testing.T) {
-	for beginning, isCSV := range map[string]bool{"id,text\n1,a\n1,a\n2,\"": true, "[\n\n{\"id\":\"": false} {
+	for beginning, isCSV := range map[string]bool{"id,text\n1,a\n2,\"": true, "[\n\n{\"id\":\"": false} {
 		opts := LoadOptions{Key: must.Value(ParseKeyTemplate("{id}"))(t), CSV: isCSV}
 		input := io.MultiReader(strings.NewReader(beginning), &endless{text: strings.Repeat("x", 4096)})
 		err := readRecords(input, opts, func(_ int, _ Entry, fault error) error { return fault })
@@ -81,6 +81,7 @@ func FuzzReadRecords(f *testing.F) {
 	f.Add([]byte(`[{"id":{"$date":{"$numberLong":"1"}}}]`), false)
 	f.Fuzz(func(t *testing.T, file []byte, isCSV bool) {
 		opts := LoadOptions{Key: must.Value(ParseKeyTemplate("{id}"))(t), CSV: isCSV}
+		opts.warn = func(int, string) {}
 		_ = readRecords(bytes.NewReader(file), opts, func(_ int, e Entry, fault error) error {
 			if fault == nil && (e.Key == "" || !json.Valid(e.Value)) {
 				t.Errorf("the key %q gets %q", e.Key, e.Value)

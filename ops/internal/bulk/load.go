@@ -23,9 +23,14 @@ type LoadOptions struct {
 	Concurrency    int    // Concurrency is the number of writes in flight, at least 1.
 	MaxErrors      int64  // MaxErrors stops the load after this many failed records; 0 means no limit.
 
-	Key     *KeyTemplate // Key, if not nil, says that the input has documents, and not the lines of a dump.
-	CSV     bool         // CSV says that the documents are the rows of CSV, and not JSON.
-	Numbers []string     // Numbers are the columns of CSV whose cells are numbers.
+	Key *KeyTemplate // Key, if not nil, says that the input has documents, and not the lines of a dump.
+	CSV bool         // CSV says that the documents are the rows of CSV, and not JSON.
+
+	// Numbers, Booleans and JSONCells name the columns of CSV whose cells are not text.
+	Numbers, Booleans, JSONCells []string
+	DecimalComma                 bool // DecimalComma says that the cells of Numbers look like 1.234,5.
+
+	warn func(line int, text string) // warn is told where a table could be read in another way. Load sets it.
 }
 
 // LoadResult is the result of a load.
@@ -36,12 +41,14 @@ type LoadResult struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// Load streams the records of input to the cluster. If a key occurs twice, the later record wins.
+// Load streams the records of input to the cluster. Of two documents with one key, the later one fails.
+// In a dump, each line names its key on purpose, and the later one wins.
 // Once writing has begun, Load returns a result even with an error.
 func Load(
 	ctx context.Context, conn *remote.Conn, input io.Reader, opts LoadOptions, reporter progress.Reporter,
 ) (*LoadResult, error) {
-	l := &loader{opts: opts, reporter: reporter}
+	opts.warn = func(line int, text string) { reporter.Printf("warning: line %d: %s", line, text) }
+	l := &loader{opts: opts, reporter: reporter, keys: newFirstLines()}
 	l.start(ctx, conn, opts.Concurrency, opts.Concurrency, l.write)
 	defer l.stop(nil)
 	hide := reporter.Show(&l.Tally)
@@ -61,10 +68,14 @@ type loader struct {
 	feeder
 	reporter progress.Reporter
 	opts     LoadOptions
+	keys     *firstLines
 }
 
 // add is a recordSink. It passes an entry to the worker for its key, and fails once the load has ended.
 func (l *loader) add(line int, e Entry, fault error) error {
+	if fault == nil && l.opts.Key != nil {
+		fault = l.keys.claim(e.Key, line)
+	}
 	if fault != nil {
 		l.fail(line, fault)
 		return l.ctx.Err()

@@ -3,15 +3,18 @@ package bulk
 import (
 	"bytes"
 	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
 	"strconv"
 	"time"
+	"uuid"
 )
 
 // unwrapper returns the function that makes plain JSON of the only member of an object such as {"$oid": "..."}, or nil.
 // The names are those of MongoDB's Extended JSON, version 2, in its canonical and its relaxed form.
+// The function returns nil for a value that JSON has no plain form of.
 func unwrapper(name string) func(jsontext.Value) ([]byte, error) {
 	switch name {
 	case "$oid":
@@ -20,6 +23,10 @@ func unwrapper(name string) func(jsontext.Value) ([]byte, error) {
 		return plainDate
 	case "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal":
 		return plainNumber
+	case "$uuid":
+		return plainUUID
+	case "$binary":
+		return binaryUUID
 	}
 	return nil
 }
@@ -118,6 +125,27 @@ func plainDate(wrapped jsontext.Value) ([]byte, error) {
 		return nil, errors.New("want a time in the years 0 to 9999")
 	}
 	return text, nil
+}
+
+// plainUUID returns the usual text of a UUID, in lower case.
+func plainUUID(wrapped jsontext.Value) ([]byte, error) {
+	var id uuid.UUID
+	if wrapped.Kind() != '"' || json.Unmarshal(wrapped, &id) != nil {
+		return nil, errors.New("want a UUID")
+	}
+	return json.Marshal(id)
+}
+
+// binaryUUID is plainUUID for bytes of the subtype 4. In the older subtype 3, their order depends on the driver.
+func binaryUUID(wrapped jsontext.Value) ([]byte, error) {
+	if subtype := string(fieldOf(wrapped, "subType")); subtype != `"04"` && subtype != `"4"` {
+		return nil, nil
+	}
+	var id []byte
+	if json.Unmarshal(fieldOf(wrapped, "base64"), &id) != nil || len(id) != len(uuid.UUID{}) {
+		return nil, errors.New("want the 16 bytes of a UUID in base64")
+	}
+	return json.Marshal(uuid.UUID(id))
 }
 
 func isNumber(text jsontext.Value) bool { return text.Kind() == '0' && text.IsValid() }

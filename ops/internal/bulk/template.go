@@ -9,7 +9,11 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/pairdb/coordinator/coord/decimal"
+	"github.com/pairdb/coordinator/rpc/client"
 )
 
 // KeyTemplate makes the key of a document from some of its fields, as in user/{id}.
@@ -45,19 +49,27 @@ func ParseKeyTemplate(text string) (*KeyTemplate, error) {
 
 // entry returns a JSON object with its key.
 func (t *KeyTemplate) entry(document []byte) (Entry, error) {
+	isWholeKey := len(t.fields) == 1 && t.literals[0] == "" && t.literals[1] == ""
 	key := t.literals[0]
 	for i, field := range t.fields {
-		part, err := keyPart(document, field)
+		part, err := keyText(document, field)
 		if err != nil {
 			return Entry{}, fmt.Errorf("the field %q of -key %w", field, err)
+		}
+		if !isWholeKey {
+			// Unescaped, a slash would move the key under another prefix, and braces into another partition.
+			if part, err = client.MakeKey(part); err != nil {
+				return Entry{}, fmt.Errorf("the field %q of -key: %w", field, err)
+			}
 		}
 		key += part + t.literals[i+1]
 	}
 	return Entry{Key: key, Value: document}, nil
 }
 
-// keyPart returns the text of a field, or the digits of its number as the document has them.
-func keyPart(document []byte, field string) (string, error) {
+// keyText returns the text of a field, or the digits of its number. An integer has its plain digits, even if the
+// document has 7.0, because include looks for those.
+func keyText(document []byte, field string) (string, error) {
 	value := fieldOf(document, field)
 	switch {
 	case value == nil:
@@ -68,10 +80,14 @@ func keyPart(document []byte, field string) (string, error) {
 			return "", errors.New("is empty")
 		}
 		return string(text), err
-	case value.Kind() == '0':
-		return string(value), nil
+	case value.Kind() != '0':
+		return "", fmt.Errorf("is %.40s, want text or a number", value)
+	case bytes.ContainsAny(value, ".eE"):
+		if n, isInteger := decimal.Int64(value); isInteger {
+			return strconv.FormatInt(n, 10), nil
+		}
 	}
-	return "", fmt.Errorf("is %.40s, want text or a number", value)
+	return string(value), nil
 }
 
 // firstNames returns some names of an object's members. They show a misspelling, or a wrapper around the documents.
@@ -86,13 +102,30 @@ func firstNames(object []byte) []string {
 // fieldOf returns the member of an object that has a name, or else the one at that path, such as address.city.
 // The result is nil if there is neither.
 func fieldOf(object []byte, name string) jsontext.Value {
-	var members map[string]jsontext.Value
-	if json.Unmarshal(object, &members) != nil {
-		return nil // The path leads through something else than an object.
+	value := memberOf(object, name)
+	if first, rest, isPath := strings.Cut(name, "."); value == nil && isPath {
+		return fieldOf(memberOf(object, first), rest)
 	}
-	first, rest, isPath := strings.Cut(name, ".")
-	if members[name] == nil && isPath {
-		return fieldOf(members[first], rest)
+	return value
+}
+
+// memberOf returns the member that has a name, or nil, also for something else than an object.
+// It reads no further, since a key's field is mostly the first.
+func memberOf(object []byte, name string) jsontext.Value {
+	tokens := jsontext.NewDecoder(bytes.NewBuffer(object), jsontext.AllowDuplicateNames(true))
+	if opening, err := tokens.ReadToken(); err != nil || opening.Kind() != '{' {
+		return nil
 	}
-	return members[name]
+	for tokens.PeekKind() == '"' {
+		token, err := tokens.ReadToken()
+		found := err == nil && token.String() == name
+		value, err := tokens.ReadValue()
+		if err != nil {
+			return nil
+		}
+		if found {
+			return value
+		}
+	}
+	return nil
 }
