@@ -14,12 +14,7 @@ import (
 	"unicode/utf8"
 )
 
-var (
-	// reservedInText matches what would be invalid, end the part, or look like a tag, an escape, an integer or a time.
-	// A URL would lose the segments "." and "..".
-	reservedInText = regexp.MustCompile(`[\x00-\x1f\x7f/{}~]|^[=@]|^\.\.?$`)
-	escapeInText   = regexp.MustCompile(`~[0-7][0-9A-F]`)
-)
+var escapeInText = regexp.MustCompile(`~[0-7][0-9A-F]`)
 
 const (
 	emptyText  = "~"
@@ -34,8 +29,30 @@ func Text(text string) (string, error) {
 	if text == "" {
 		return emptyText, nil
 	}
-	escape := func(found string) string { return fmt.Sprintf("~%02X%s", found[0], found[1:]) }
-	return reservedInText.ReplaceAllStringFunc(text, escape), nil
+
+	segment := make([]byte, 0, len(text))
+	for i := range len(text) {
+		if isReserved(text, i) {
+			segment = fmt.Appendf(segment, "~%02X", text[i])
+		} else {
+			segment = append(segment, text[i])
+		}
+	}
+	return string(segment), nil
+}
+
+// isReserved reports whether a byte would be invalid, end the part, or look like a tag, an escape, an integer or a
+// time.
+func isReserved(text string, i int) bool {
+	switch text[i] {
+	case '/', '{', '}', '~', 0x7f:
+		return true
+	case '=', '@':
+		return i == 0
+	case '.': // A URL would lose these segments.
+		return i == 0 && (text == "." || text == "..")
+	}
+	return text[i] < ' '
 }
 
 // Integer puts a letter for the number of digits first, so that 9 sorts before 10.
