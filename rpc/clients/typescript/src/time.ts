@@ -11,12 +11,17 @@ export type Time = Date | Tagged<"Instant" | "ZonedDateTime" | "PlainDateTime" |
 /** Milliseconds, or a `Temporal.Duration`. Its months and years count from today, and its days have 24 hours. */
 export type Duration = number | Tagged<"Duration">;
 
-const hasZone = (value: unknown) => /^Temporal\.(Instant|ZonedDateTime)$/.test(tagOf(value));
-const lacksZone = (value: unknown) => /^Temporal\.PlainDate(Time)?$/.test(tagOf(value));
+function hasZone(value: unknown): value is Temporal.Instant | Temporal.ZonedDateTime {
+  return ["Temporal.Instant", "Temporal.ZonedDateTime"].includes(tagOf(value));
+}
+
+function lacksZone(value: unknown): value is Temporal.PlainDateTime | Temporal.PlainDate {
+  return ["Temporal.PlainDateTime", "Temporal.PlainDate"].includes(tagOf(value));
+}
 
 /** Returns the milliseconds since 1970 of a `Time`, rounded down, or NaN for any other value. */
-export function unixMsOf(time: any): number {
-  if (tagOf(time) === "Date") return time.getTime();
+export function unixMsOf(time: unknown): number {
+  if (tagOf(time) === "Date") return (time as Date).getTime();
   if (lacksZone(time)) return time.toZonedDateTime("UTC").epochMilliseconds;
   return hasZone(time) ? time.epochMilliseconds : NaN;
 }
@@ -24,8 +29,9 @@ export function unixMsOf(time: any): number {
 /** Returns the year of a `Time` in UTC, or NaN for any other value. */
 export const yearOf = (time: unknown) => new Date(unixMsOf(time)).getUTCFullYear();
 
-export function isWholeMilliseconds(time: any): boolean {
-  return hasZone(time) ? time.epochNanoseconds % 1_000_000n === 0n : !time.microsecond && !time.nanosecond;
+export function isWholeMilliseconds(time: unknown): boolean {
+  const zoned = lacksZone(time) ? time.toZonedDateTime("UTC") : time;
+  return !hasZone(zoned) || zoned.epochNanoseconds % 1_000_000n === 0n;
 }
 
 /** Returns the number for a `Duration`, and any other value as it is. */
@@ -33,7 +39,7 @@ export function millisecondsOf<T>(duration: T): number | Exclude<T, Duration> {
   if (tagOf(duration) !== "Temporal.Duration") return duration as Exclude<T, Duration>;
   const today = new Date().toISOString().slice(0, 10);
   try {
-    return (duration as any).total({ unit: "milliseconds", relativeTo: today });
+    return (duration as Temporal.Duration).total({ unit: "milliseconds", relativeTo: today });
   } catch {
     return NaN; // It ends beyond the calendar, and is refused as any NaN is.
   }

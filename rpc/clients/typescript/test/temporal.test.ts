@@ -72,10 +72,10 @@ test("a Duration is a timeout, the terms of a lease, and a step of the clock", a
 test("what is no time or no positive duration is refused", async () => {
   const [zero, hour] = [new Temporal.Duration(), Temporal.Duration.from({ hours: 1 })];
   const endless = Temporal.Duration.from({ years: 1e9 });
-  for (const ttl of [zero, hour.negated(), endless, spellings[0]] as any[]) {
+  for (const ttl of [zero, hour.negated(), endless, spellings[0]] as never[]) {
     await assert.rejects(db.put("k", 1, { ttl }), refusal);
   }
-  for (const at of [hour, new Temporal.PlainTime(), new Temporal.PlainDate(10_000, 1, 1)] as any[]) {
+  for (const at of [hour, new Temporal.PlainTime(), new Temporal.PlainDate(10_000, 1, 1)] as never[]) {
     await assert.rejects(db.count({ prefix: "t/", where: { at }, scan: true }), refusal);
     assert.throws(() => makeKey(at), refusal);
   }
