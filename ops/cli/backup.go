@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"runtime/debug"
 	"slices"
@@ -83,7 +84,7 @@ is backed up, and is closed after a restore.`,
 				Usage: "keep running, and make a backup each `TIME`, at least 1m; needs -keep",
 			},
 			&cli.GenericFlag{
-				Name: "keep", Local: true, Value: (*period)(&g.policy.Keep), HideDefault: true,
+				Name: "keep", Local: true, Value: (*retention)(&g.policy.Keep), HideDefault: true,
 				Usage: "remove chains whose last backup is older than this `TIME`, such as 36h or 30d; " +
 					"never the last chain",
 			},
@@ -199,6 +200,20 @@ func (p *period) String() string { return time.Duration(*p).String() }
 
 func (p *period) Get() any { return time.Duration(*p) }
 
+// retention is a period after which data is removed. It has no minutes, because restic and borg write months so.
+type retention period
+
+func (r *retention) Set(text string) error {
+	if strings.Contains(strings.ReplaceAll(text, "ms", ""), "m") {
+		return errors.New("m could be minutes or months; want hours or days, such as 36h or 30d")
+	}
+	return (*period)(r).Set(text)
+}
+
+func (r *retention) String() string { return (*period)(r).String() }
+
+func (r *retention) Get() any { return (*period)(r).Get() }
+
 // saveMemory makes the garbage collector run more often, until undo is called. A backup holds a few large buffers,
 // which are cheap to collect. Backups often run with a tight memory limit.
 func saveMemory() (undo func()) {
@@ -311,8 +326,10 @@ only the one that -tenant names. Creates missing tenants with their replication
 factor, limits and log of writes. Needs the admin role if tokens are required.
 
 A tenant that was deleted in this cluster is skipped unless -tenant names it.
+So is one that has had this backup already. The tenant that was backed up is
+refused, because a restore would mix two moments there; -merge accepts that.
 Nothing is written into a tenant that has keys of another origin, unless
--into ID -create=false asks for that.
+-into ID -merge asks for that.
 
 From a bucket or a directory, it restores the last backup, or the last one whose
 moment is not later than -at:
@@ -351,8 +368,7 @@ named as files, without the .json files beside them.`,
 			stringFlag(&g.at, "at",
 				"restore the last backup whose moment is not later than this `TIME`, such as 2026-03-01T04:00:00Z"),
 			stringFlag(&g.restoring.Into, "into",
-				"with -tenant: restore into a new or empty tenant with this `ID`; with -create=false, "+
-					"into any that exists"),
+				"with -tenant: restore into a new or empty tenant with this `ID`; with -merge, into any that exists"),
 			stringFlag(&g.restoring.Since, "since", "skip the chain up to this `FILE`, which was restored last"),
 			identityFlag(&g.restoring.IdentityFiles),
 			stringFlag(&g.restoring.Cluster, "cluster", "choose among the backups of the cluster with this `ID`"),
@@ -360,13 +376,14 @@ named as files, without the .json files beside them.`,
 				Name: "prefix", Value: (*texts)(&g.restoring.Prefixes),
 				Usage: "restore only keys that begin with `TEXT`; can be repeated",
 			},
-			&cli.BoolFlag{
-				Name: "create", Destination: &g.restoring.Create, Value: true,
-				Usage: "create tenants that do not exist, which is the default; -create=false: fail instead",
-			},
+			boolFlag(&g.restoring.Merge, "merge",
+				"add the backup's keys to existing tenants, which mixes two moments, and can revive deleted keys"),
+			&cli.BoolFlag{Name: "create", Hidden: true, Validator: func(bool) error {
+				return errors.New("-merge has replaced -create=false, and any other restore creates missing tenants")
+			}},
 			boolFlag(&g.check, "check", "check the files and describe their contents, without a coordinator")),
 		Action: func(ctx context.Context, cmd *cli.Command) error {
-			for _, name := range []string{"into", "prefix", "create", "since"} {
+			for _, name := range []string{"into", "prefix", "merge", "since"} {
 				if g.check && cmd.IsSet(name) {
 					return wrongUsage("-check only verifies the backup, and restores nothing: leave out -%s", name)
 				}
@@ -407,9 +424,9 @@ func (g *backupCommands) checkTenantFlags() error {
 	switch o, into := &g.restoring, g.restoring.Into != ""; {
 	case into && o.Tenant == "":
 		return wrongUsage("-into needs -tenant, which names the tenant in the backup")
-	case into && o.Into == o.Tenant && o.Create:
+	case into && o.Into == o.Tenant && !o.Merge:
 		return wrongUsage("-into needs another name than -tenant; leave it out to restore the tenant in place, " +
-			"or add -create=false to merge into any tenant of that name")
+			"or add -merge to write into any tenant of that name")
 	case into && check.Tenant(o.Into) != nil:
 		return wrongUsage("-into: %w", check.Tenant(o.Into))
 	}

@@ -107,8 +107,8 @@ func (r *restores) start(t *testing.T) string {
 func TestRestoreOfATenantThatDoesNotExist(t *testing.T) {
 	t.Chdir(t.TempDir())
 	stored(t, "a", saved(t, "1", "cart/1", "cart/deleted", "cart/expired"))
-	run(t, new(restores).start(t), "", "restore", "-create=false", "a").expect(t, ExitNotFound, "",
-		"error: tenant \"shop\" of the backup does not exist here, and -create=false: "+
+	run(t, new(restores).start(t), "", "restore", "-merge", "a").expect(t, ExitNotFound, "",
+		"error: tenant \"shop\" of the backup does not exist here, and -merge creates none: "+
 			"no such tenant (TENANT_NOT_FOUND)\n")
 }
 
@@ -117,7 +117,7 @@ func TestRestoreSelectsKeys(t *testing.T) {
 	stored(t, "a", saved(t, "1", "a,b1", "a2", "b3", "c4"))
 	r := &restores{exists: true}
 	addr := r.start(t)
-	o := run(t, addr, "", "restore", "-prefix", "a,b", "-prefix", "c", "a")
+	o := run(t, addr, "", "restore", "-merge", "-prefix", "a,b", "-prefix", "c", "a")
 	if o.code != ExitDone {
 		t.Fatalf("%+v", o)
 	}
@@ -162,7 +162,7 @@ func TestRestoreSuggestsAnUndo(t *testing.T) {
 	t.Chdir(t.TempDir())
 	stored(t, "my shop", saved(t, "1", "it's", "other"))
 	r := &restores{exists: true}
-	run(t, r.start(t), "", "restore", "-tenant", "shop", "-prefix", "it's", "my shop").expect(t, ExitDone,
+	run(t, r.start(t), "", "restore", "-merge", "-prefix", "it's", "my shop").expect(t, ExitDone,
 		`1 version of 1 tenant: 0 written, 1 kept because they are newer
 To take back newer changes, see: coordinator undo -h
 `, "")

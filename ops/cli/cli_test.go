@@ -564,7 +564,7 @@ func TestHelpShowsWhatMatters(t *testing.T) {
 		},
 		"tenant delete -h": {[]string{"-addr"}, []string{"-idempotency-key", "-consistency", "-tenant"}},
 		"backup -h":        {[]string{"default: all tenants"}, []string{`"default"`}},
-		"restore -h":       {[]string{"default: all tenants", "-create=false"}, []string{`"default"`}},
+		"restore -h":       {[]string{"default: all tenants", "-merge"}, []string{`"default"`}},
 		"dump -h":          {[]string{"  -out FILE, -o FILE "}, nil},
 	} {
 		o := run(t, "", "", strings.Fields(line)...)

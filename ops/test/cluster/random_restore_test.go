@@ -97,7 +97,7 @@ func (b *bankRestores) save() {
 
 func (b *bankRestores) restore(n int) error {
 	opts := restore.Options{
-		Tenant: savedBank, Into: copyOfBank(n), Create: true, Stdin: bytes.NewReader(b.backup.Bytes()),
+		Tenant: savedBank, Into: copyOfBank(n), Stdin: bytes.NewReader(b.backup.Bytes()),
 	}
 	return b.command(func(ctx context.Context, conn *remote.Conn) error {
 		_, err := restore.Run(ctx, conn, []string{"-"}, opts, progress.Silent{})

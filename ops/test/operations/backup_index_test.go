@@ -34,7 +34,7 @@ func TestBackup_RestoreOfATenantReadsOnlyItsParts(t *testing.T) {
 		s.Must(os.WriteFile(s.store.Path(last.DataObject()), make([]byte, last.Size), 0o600))
 		want := s.state()
 		s.remove("shop")
-		opts := restore.Options{Tenant: "shop", Create: true}
+		opts := restore.Options{Tenant: "shop"}
 		_, err := restore.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})
 		s.Must(err)
 		s.expect("restored state", s.state(), want)

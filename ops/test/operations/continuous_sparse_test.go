@@ -140,7 +140,7 @@ func (s *chainSite) restored(at time.Time) string {
 	for _, t := range tenants {
 		s.remove(t.GetTenantId())
 	}
-	opts := restore.Options{Create: true, At: at}
+	opts := restore.Options{At: at}
 	_, err = restore.Check(s.Context(), []string{s.store.Path("")}, opts, progress.Silent{})
 	s.Must(err)
 	_, err = restore.Run(s.Context(), s.conn, []string{s.store.Path("")}, opts, progress.Silent{})

@@ -21,7 +21,10 @@ import (
 
 const tenantClosed = "TENANT_CLOSED"
 
-var onlyShop = restore.Options{Create: true, Tenant: "shop"}
+var (
+	onlyShop  = restore.Options{Tenant: "shop"}
+	mergeShop = restore.Options{Tenant: "shop", Merge: true}
+)
 
 // read returns the value of a key as a client gets it, or the reason of the error.
 func (s *chainSite) read(tenant, key string) string {
@@ -84,7 +87,7 @@ func TestBackup_ClientsAreRefusedUntilTheLastKey(t *testing.T) {
 			s.beforeImports(func() error {
 				during = s.read("shop", "account")
 				return nil
-			}).restores(onlyShop, file)
+			}).restores(restore.Options{Tenant: "shop", Merge: tenant == "its own"}, file)
 			s.expect("during a restore into "+tenant+" tenant", during, tenantClosed)
 			s.expect("afterwards", s.read("shop", "account"), "100")
 		}
@@ -107,9 +110,9 @@ func TestBackup_InterruptedRestoreLeavesItsTenantClosed(t *testing.T) {
 			return errors.New("interrupted")
 		})
 		said := new(backuptest.Transcript)
-		_, err := restore.Run(ctx, dying.conn, []string{first}, restore.Options{Create: true}, said)
+		_, err := restore.Run(ctx, dying.conn, []string{first}, restore.Options{Merge: true}, said)
 		s.expect("failed", err != nil, "true")
-		s.expectText("advice", said.Text, "coordinator restore "+first)
+		s.expectText("advice", said.Text, "coordinator restore -merge "+first)
 		s.expect("the begun tenant", s.read("shop", "k"), tenantClosed)
 		s.expect("the next tenant", s.read("waiting", "k"), "v")
 
@@ -118,7 +121,7 @@ func TestBackup_InterruptedRestoreLeavesItsTenantClosed(t *testing.T) {
 		s.expect("missing from a backup", half.MissingTenants, "[shop]")
 		s.expectText("another backup", s.restores(onlyShop, second), "has a part of another backup")
 
-		s.expect("the same backup", s.restores(onlyShop, first), restoredAll)
+		s.expect("the same backup", s.restores(mergeShop, first), restoredAll)
 		s.expect("at the end", s.read("shop", "k"), "v")
 	})
 }
@@ -133,7 +136,7 @@ func TestBackup_RestoreNoticesThatItsTenantWasOpened(t *testing.T) {
 			s.set(&pb.SetTenantRequest{Closed: new(false)})
 			return nil
 		})
-		s.expectText("result", opened.restores(onlyShop, file), "somebody else has opened")
+		s.expectText("result", opened.restores(mergeShop, file), "somebody else has opened")
 	})
 }
 
@@ -146,10 +149,10 @@ func TestBackup_RestoreOpensNoTenantThatAnOperatorHasClosed(t *testing.T) {
 		s.beforeImports(func() error {
 			s.set(&pb.SetTenantRequest{Closed: new(true)})
 			return nil
-		}).mustRestore(onlyShop, open)
+		}).mustRestore(mergeShop, open)
 		s.expect("closed during the restore", s.read("shop", "k"), tenantClosed)
 		closed := s.save(filepath.Join(dir, "closed"), "")
-		s.expect("closed before the restore", s.mustRestore(onlyShop, open).Closed, "[shop]")
+		s.expect("closed before the restore", s.mustRestore(mergeShop, open).Closed, "[shop]")
 		s.leave("shop")
 		s.expect("closed before the backup", s.mustRestore(onlyShop, closed).Closed, "[shop]")
 		s.expect("read", s.read("shop", "k"), tenantClosed)
@@ -168,7 +171,7 @@ func TestBackup_TenantIsClosedBetweenTheStepsOfAMove(t *testing.T) {
 		}
 	})
 	inLaterCluster(t, cluster.Config{}, func(s *chainSite) {
-		step := func(n int) string { return s.restores(restore.Options{Create: true, Since: files[n-1]}, files[n]) }
+		step := func(n int) string { return s.restores(restore.Options{Since: files[n-1]}, files[n]) }
 		s.expectText("without the first step", step(2), "was not restored here")
 		step(1)
 		s.expect("after the first step", s.read("shop", "k"), tenantClosed)

@@ -93,7 +93,7 @@ func (s *chainSite) intercepted(before func(request any) error) *chainSite {
 
 func TestBackup_RestoreRevivesNoCustomer(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "backup")
-	all := restore.Options{Create: true}
+	all := restore.Options{}
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		for _, id := range []string{"gone", "reused", "signed-up"} {
 			s.signUp(id)
@@ -107,12 +107,12 @@ func TestBackup_RestoreRevivesNoCustomer(t *testing.T) {
 		s.write("reused", "other", "new")
 		s.signUp("signed-up")
 
-		s.expect("all", s.restores(all, file), "created [], skipped [gone reused signed-up], failed []")
-		s.expect("reused by name", s.restores(restore.Options{Create: true, Tenant: "reused"}, file), "refused")
+		s.expect("all", s.restores(all, file), "created [], skipped [gone reused signed-up], failed [t]")
+		s.expect("reused by name", s.restores(restore.Options{Tenant: "reused"}, file), "refused")
 		s.expect("keys", append(s.values("reused"), s.values("signed-up")...), "[other=new]")
-		s.expect("gone by name", s.restores(restore.Options{Create: true, Tenant: "gone"}, file),
+		s.expect("gone by name", s.restores(restore.Options{Tenant: "gone"}, file),
 			"created [gone], skipped [], failed []")
-		s.expect("merge", s.restores(restore.Options{Tenant: "reused", Into: "reused"}, file), restoredAll)
+		s.expect("merge", s.restores(restore.Options{Tenant: "reused", Into: "reused", Merge: true}, file), restoredAll)
 		s.expect("merged keys", len(s.values("reused")), "2")
 	})
 
@@ -123,7 +123,7 @@ func TestBackup_RestoreRevivesNoCustomer(t *testing.T) {
 		s.Must(err)
 		s.expect("rebuild", s.restores(all, file), "created [gone reused signed-up], skipped [], failed []")
 		s.leave("gone")
-		s.expect("again", s.restores(all, file), "created [], skipped [gone], failed []")
+		s.expect("again", s.restores(all, file), "created [], skipped [gone reused signed-up t], failed []")
 	})
 }
 
@@ -149,13 +149,14 @@ func TestBackup_MoveRecognisesOnlyItsOwnTenant(t *testing.T) {
 		s.signUp("taken")
 		s.write("taken", "k", "1")
 		const refused = "created [], skipped [], failed [taken]"
-		s.expect("first", s.restores(restore.Options{Create: true}, files[0]),
+		const skipped = "created [], skipped [moved t], failed [taken]"
+		s.expect("first", s.restores(restore.Options{}, files[0]),
 			"created [moved], skipped [], failed [taken]")
 		s.write("moved", "new", "of a client")
-		s.expect("repeated", s.restores(restore.Options{Create: true}, files[0]), refused)
+		s.expect("repeated", s.restores(restore.Options{}, files[0]), skipped)
 		for i := range files[1:] {
-			for range 2 {
-				s.expect("since", s.restores(restore.Options{Create: true, Since: files[i]}, files[i+1]), refused)
+			for _, want := range []string{refused, skipped} {
+				s.expect("since", s.restores(restore.Options{Since: files[i]}, files[i+1]), want)
 			}
 			if i == 0 {
 				s.Must(os.Remove(files[0]))
@@ -171,12 +172,12 @@ func TestBackup_SharedTemplateIsNoCommonOrigin(t *testing.T) {
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		s.Put("k", "of the template")
 		template := s.save(filepath.Join(dir, "template"), "")
-		fill := restore.Options{Create: true, Tenant: cluster.Tenant, Into: "a"}
+		fill := restore.Options{Tenant: cluster.Tenant, Into: "a"}
 		s.restores(fill, template)
 		customer := s.save(filepath.Join(dir, "customer"), "")
 		s.leave("a")
 		s.restores(fill, template)
-		s.expect("the next customer", s.restores(restore.Options{Create: true, Tenant: "a"}, customer), "refused")
+		s.expect("the next customer", s.restores(restore.Options{Tenant: "a"}, customer), "refused")
 	})
 }
 
@@ -186,7 +187,7 @@ func TestBackup_RestoreNoticesACustomerWhoArrivesMeanwhile(t *testing.T) {
 		s.Put("k", "secret")
 		s.save(file, "")
 		into := func(id string) restore.Options {
-			return restore.Options{Create: true, Tenant: cluster.Tenant, Into: id}
+			return restore.Options{Tenant: cluster.Tenant, Into: id}
 		}
 
 		early := s.intercepted(func(request any) error {
@@ -216,7 +217,7 @@ func TestBackup_InterruptedCopyIsContinued(t *testing.T) {
 			s.add(fmt.Sprint(i), cluster.Tenant)
 		}
 		file := s.save(filepath.Join(dir, "first"), "")
-		opts := restore.Options{Create: true, Tenant: cluster.Tenant, Into: "copy"}
+		opts := restore.Options{Tenant: cluster.Tenant, Into: "copy"}
 		dying := s.intercepted(func(request any) error {
 			if batch, _ := request.(*pb.ImportVersionsRequest); len(batch.GetVersions()) > 100 {
 				time.Sleep(time.Second) // In virtual time, the smaller batch is stored meanwhile.
@@ -249,7 +250,7 @@ func TestBackup_RestoreKeepsTheLogOfWritesOn(t *testing.T) {
 
 		s.signUp("existing")
 		for _, id := range []string{"existing", "new"} {
-			s.restores(restore.Options{Create: true, Tenant: cluster.Tenant, Into: id}, s.store.Path(""))
+			s.restores(restore.Options{Tenant: cluster.Tenant, Into: id}, s.store.Path(""))
 			s.expect(id, audited(id), "true")
 		}
 	})

@@ -49,7 +49,6 @@ func (s *chainSite) expectOrders(when, where string, keys ...string) {
 }
 
 func (s *chainSite) mustRestore(opts restore.Options, path string) *restore.Result {
-	opts.Create = true
 	result, err := restore.Run(s.Context(), s.conn, []string{path}, opts, progress.Silent{})
 	s.Must(err)
 	return result

@@ -99,7 +99,7 @@ func TestBackup_RetryIsRecognizedIfOnlyOneClusterHasAUniqueIndex(t *testing.T) {
 						declare(s)
 					}
 					time.Sleep(longAgo)
-					s.mustRestore(restore.Options{Create: true, Tenant: "shop", Into: "copy"}, file)
+					s.mustRestore(restore.Options{Tenant: "shop", Into: "copy"}, file)
 					var refusals []string
 					if !onNodes && !inFormer { // The copy of a record does not say that its increment has finished.
 						refusals = []string{"OUTCOME_UNKNOWN"}
@@ -198,6 +198,7 @@ func TestBackup_RevocationsPrecedeTheKeys(t *testing.T) {
 		watched.mustRestore(onlyShop, store)
 		s.expect("one tenant", during, "[cart shop]")
 		watched.mustRestore(restore.Options{}, store)
+		during, _ = s.revoked() // No key was left to restore.
 		s.expect("all tenants", during, "[cart gone shop]")
 
 		_, applied := s.revoked()

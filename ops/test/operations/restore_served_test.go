@@ -12,7 +12,7 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-var onlySettings = restore.Options{Create: true, Tenant: "shop", Prefixes: []string{"cfg/"}}
+var onlySettings = restore.Options{Tenant: "shop", Prefixes: []string{"cfg/"}}
 
 // expectConflict restores twice. Both runs must name a key, and leave the tenant for the operator to open.
 func (s *chainSite) expectConflict(key string, opts restore.Options, path string) {
@@ -91,13 +91,16 @@ func TestBackup_OlderBackupLeavesAMovedTenantOpen(t *testing.T) {
 		s.mustRestore(onlyShop, first)
 		s.mustRestore(lastStep, last)
 		s.write("shop", "cfg/x", "3")
-		s.expect("closed by the first backup", s.mustRestore(onlyShop, first).Closed, "[]")
-		s.expect("closed by a part of it", s.mustRestore(onlySettings, first).Closed, "[]")
+		s.expectText("without -merge", s.restores(onlyShop, first), "has had a later backup")
+		s.expect("closed by the first backup", s.mustRestore(mergeShop, first).Closed, "[]")
+		part := mergeShop
+		part.Prefixes = onlySettings.Prefixes
+		s.expect("closed by a part of it", s.mustRestore(part, first).Closed, "[]")
 
-		s.beforeImports(func() error { return errors.New("killed") }).restores(onlyShop, first)
-		s.expect("after an interruption", s.restores(onlyShop, first), restoredAll)
+		s.beforeImports(func() error { return errors.New("killed") }).restores(mergeShop, first)
+		s.expect("after an interruption", s.restores(mergeShop, first), restoredAll)
 		s.expect("read", s.read("shop", "cfg/x"), "3")
-		s.expect("the last step again", s.restores(lastStep, last), restoredAll)
+		s.expect("the last step again", s.restores(lastStep, last), "created [], skipped [shop], failed []")
 	})
 }
 
@@ -113,11 +116,54 @@ func TestBackup_MoveWaitsForAMissingUniqueIndex(t *testing.T) {
 		s.Must(err)
 		s.expectText("advice", said.Text, "first use: coordinator index create -unique -tenants '*' user/ email")
 		s.expect("without the index", s.read("shop", "user/1"), tenantClosed)
-		copied := s.mustRestore(restore.Options{Create: true, Tenant: "shop", Into: "copy"}, file)
+		copied := s.mustRestore(restore.Options{Tenant: "shop", Into: "copy"}, file)
 		s.expect("closed copies", copied.Closed, "[]")
 
 		s.makeEmailsUnique()
 		s.mustRestore(onlyShop, file)
 		s.expect("with the index", s.read("shop", "user/1"), `{"email":"a"}`)
+	})
+}
+
+// untouched returns a site that reports each request which would change a tenant or the indexes.
+func (s *chainSite) untouched() *chainSite {
+	return s.intercepted(func(request any) error {
+		switch request.(type) {
+		case *pb.ImportVersionsRequest, *pb.SetTenantRequest, *pb.CreateIndexRequest:
+			s.Errorf("the restore has sent a %T", request)
+		}
+		return nil
+	})
+}
+
+func TestBackup_RestoreRefusesTheTenantThatWasBackedUp(t *testing.T) {
+	runWithUsers(t, "a", func(s *chainSite) {
+		s.backUp(false)
+		store := s.store.Path("")
+		s.Must(s.Engine().Indexes.Delete(s.Context(), usersByEmail()))
+		for _, opts := range []restore.Options{onlyShop, {Tenant: "shop", Prefixes: []string{"user/"}}} {
+			refusal := s.untouched().restores(opts, store)
+			for _, way := range []string{"coordinator undo", "-into NAME", "-merge"} {
+				s.expectText("refusal", refusal, way)
+			}
+		}
+		s.expectText("all tenants", s.untouched().restores(restore.Options{}, store), "shop")
+	})
+}
+
+func TestBackup_RestoreSkipsATenantThatHasHadTheBackup(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "backup")
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		s.write("shop", "cfg/x", "1")
+		s.save(file, "")
+	})
+	inLaterCluster(t, cluster.Config{}, func(s *chainSite) {
+		for _, opts := range []restore.Options{onlySettings, onlyShop} {
+			s.mustRestore(opts, file)
+			s.expect("skipped", s.untouched().mustRestore(opts, file).Skipped, "[shop]")
+		}
+		s.expect("skipped for a part", s.untouched().mustRestore(onlySettings, file).Skipped, "[shop]")
+		s.expect("versions of a merge", s.mustRestore(mergeShop, file).Versions, "1")
 	})
 }

@@ -95,7 +95,7 @@ func TestBackup_DuplicatesKeepATenantClosed(t *testing.T) {
 		s.leave("shop")
 		s.signUp("shop")
 		s.setEmail(2, "a")
-		merge := restore.Options{Tenant: "shop", Into: "shop"}
+		merge := restore.Options{Tenant: "shop", Into: "shop", Merge: true}
 		s.expectText("result", s.restores(merge, store), "1 duplicate")
 		s.expect("read", s.read("shop", "user/1"), tenantClosed)
 
@@ -137,7 +137,7 @@ func TestBackup_NoDeclarationTrustsACheckFromBeforeARestore(t *testing.T) {
 				return errors.New("killed")
 			}
 			return nil
-		}).restores(restore.Options{Tenant: "shop", Into: "shop"}, s.store.Path(""))
+		}).restores(restore.Options{Tenant: "shop", Into: "shop", Merge: true}, s.store.Path(""))
 
 		check, err := s.conn.MakeUnique(s.Context(), usersByEmail(), progress.Silent{})
 		s.Must(err)
@@ -151,7 +151,7 @@ func TestBackup_PlainIndexDoesNotReplaceAUniqueOne(t *testing.T) {
 		flag := usersByEmail()
 		flag.Unique = true
 		s.Must(s.Engine().Indexes.Delete(s.Context(), flag))
-		missing := s.mustRestore(restore.Options{Tenant: "shop"}, s.store.Path("")).MissingIndexes
+		missing := s.mustRestore(mergeShop, s.store.Path("")).MissingIndexes
 		s.expect("command", missing[0].Command("create"), "coordinator index create -unique -tenants '*' user/ email")
 	})
 }

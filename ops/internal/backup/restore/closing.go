@@ -65,7 +65,7 @@ func (r *job) nextGroup(targets []*target) []*target {
 func (r *job) closeAll(ctx context.Context, group []*target) {
 	var closing errgroup.Group
 	for _, t := range group {
-		if t.standing != missing && t.standing != idle {
+		if t.standing != missing && t.standing != idle && !t.isInService() {
 			closing.Go(func() error {
 				t.err = r.close(ctx, t)
 				return nil
@@ -90,7 +90,7 @@ func (r *job) close(ctx context.Context, t *target) (err error) {
 	if t.standing == empty && t.saved != nil {
 		r.adopt(t)
 	}
-	if !r.hasVersions(t) {
+	if t.complete || !r.hasVersions(t) {
 		return nil
 	}
 

@@ -32,10 +32,11 @@ type Options struct {
 	Tenant   string   // Tenant selects one tenant. An empty Tenant selects all tenants.
 	Into     string   // Into, together with Tenant, is the id under which the tenant is restored.
 	Prefixes []string // Prefixes select keys. Without prefixes, all keys are restored.
-	// Create creates missing tenants instead of failing. Into without Create merges into any tenant.
-	Create bool
-	Stdin  io.Reader // Stdin is read for the path "-".
-	Since  string    // The field Since names a backup that was restored already, so that only later changes are sent.
+	// Merge permits mixing two moments: it writes into the tenant that was backed up, or that has had the backup, and
+	// with Into into any tenant. It creates no tenant.
+	Merge bool
+	Stdin io.Reader // Stdin is read for the path "-".
+	Since string    // The field Since names a backup that was restored already, so that only later changes are sent.
 
 	IdentityFiles []string // IdentityFiles hold the secret keys for encrypted backups.
 	// At and Cluster choose among the backups in a directory or bucket (see objectstore.IsLocation).
@@ -54,7 +55,7 @@ func (o *Options) CommandLine(paths []string) string {
 			words = append(words, flag...)
 		}
 	}
-	add(!o.Create, "-create=false")
+	add(o.Merge, "-merge")
 	add(o.check, "-check")
 	add(o.Tenant != "", "-tenant", o.Tenant)
 	add(o.Into != "", "-into", o.Into)
@@ -126,8 +127,8 @@ type Result struct {
 
 	// Missing lists the tenants that were not restored completely. The reporter has received the reasons.
 	Missing []string `json:"missing_tenants,omitempty"`
-	// Created and Skipped list the tenants that were created, and those that were left out because they are deleted.
-	// The reporter has received a line for each.
+	// Created and Skipped list the tenants that were created, and those that were left out because they are deleted,
+	// or have had the backup already. The reporter has received a line for each.
 	Created []string `json:"created_tenants,omitempty"`
 	Skipped []string `json:"skipped_tenants,omitempty"`
 	// CreatedIndexes lists the indexes that a whole restore has declared, and MissingIndexes those that another restore
@@ -209,6 +210,9 @@ func Run(
 	}
 	if targets, err = r.admit(ctx, targets); err != nil {
 		return nil, err
+	}
+	if len(targets) == 0 && len(r.result.Missing) > 0 {
+		return &r.result, nil // A restore that is refused as a whole must not bring back indexes either.
 	}
 	if err := r.revoke(ctx, targets); err != nil {
 		return nil, fmt.Errorf("no key was restored: apply the backup's revocations: %w", err)
@@ -474,6 +478,11 @@ func (r *job) send(ctx context.Context, targets []*target, sent func(*target)) e
 				if err := r.fail(ctx, t, t.err); err != nil {
 					return err
 				}
+			case t.isInService():
+				r.reporter.Printf("skipping tenant %q, which has had this backup already", t.id)
+				r.mu.Lock()
+				r.result.Skipped = append(r.result.Skipped, t.id)
+				r.mu.Unlock()
 			case t.standing == idle:
 				r.mu.Lock()
 				r.result.Tenants++

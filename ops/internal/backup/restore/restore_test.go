@@ -84,7 +84,7 @@ func TestNothingIsAlreadyInANewTenant(t *testing.T) {
 	conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: &remote.Endpoint{Timeout: time.Minute}}
 	paths := []string{backuptest.Wrote(10, "v").Save(t, firstMoment)}
 	for kept := range int64(2) {
-		r, err := Run(t.Context(), conn, paths, Options{Create: true}, progress.Silent{})
+		r, err := Run(t.Context(), conn, paths, Options{Merge: kept > 0}, progress.Silent{})
 		must.Succeed(t, err)
 		if r.Kept != kept || r.Written != 1-kept {
 			t.Errorf("restore %d: %+v", kept+1, r)

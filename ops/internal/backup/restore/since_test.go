@@ -121,7 +121,7 @@ func TestRestoreSinceChecksTenantsThatMinuteBackupsOmit(t *testing.T) {
 	} {
 		conn := &remote.Conn{CoordinatorServiceClient: new(slowImports), Endpoint: new(remote.Endpoint)}
 		conn.Timeout = time.Minute
-		opts := Options{Tenant: tenant, Create: true, Since: since.DataObject()}
+		opts := Options{Tenant: tenant, Since: since.DataObject()}
 		_, err := Run(t.Context(), conn, []string{store.Path("")}, opts, progress.Silent{})
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", tenant, err, want)

@@ -44,6 +44,7 @@ type target struct {
 	saved    *format.Tenant        // saved has the backup's settings. It is nil if the files omit the tenant.
 	live     *pb.GetTenantResponse // live is nil if the cluster had no tenant with the id.
 	standing standing
+	complete bool  // complete is set if the tenant has had all selected keys, so that it gets none again.
 	err      error // err says why the tenant is not restored.
 
 	state  *pb.RestoreState // state is what the tenant's record says while it gets keys.
@@ -55,6 +56,9 @@ type target struct {
 	conflicts            int64    // conflicts counts the keys that have changed on both sides.
 	firstConflicts       []string // firstConflicts names some of them.
 }
+
+// isInService reports whether a target needs nothing. One that is complete but closed may wait for its unique indexes.
+func (t *target) isInService() bool { return t.complete && !t.live.GetClosed() }
 
 // findTargets decides for each chosen tenant whether it may be restored. It writes nothing.
 func (r *job) findTargets(ctx context.Context) (targets []*target, _ error) {
@@ -150,7 +154,7 @@ func (r *job) inspect(ctx context.Context, t *target, wasDeleted bool) error {
 	case t.live == nil:
 		t.standing = missing
 		return nil
-	case r.opts.Into != "" && !r.opts.Create:
+	case r.opts.Into != "" && r.opts.Merge:
 		t.standing = merged
 	case t.saved != nil && r.sameCluster && keyspace == cmp.Or(t.saved.Keyspace, t.from):
 		t.standing = own
@@ -169,7 +173,30 @@ func (r *job) inspect(ctx context.Context, t *target, wasDeleted bool) error {
 		return fmt.Errorf("tenant %q has a part of another backup, with the id %s; finish that restore, or delete the "+
 			"tenant, or accept its keys as they are with: %s", t.id, begun, opening(t))
 	}
+	return r.checkOneMoment(t)
+}
+
+// checkOneMoment keeps a backup out of a tenant that has gone on from it, unless the user asks for a merge. The cluster
+// forgets deletions, so the backup would bring back one key of a transaction beside the later state of another.
+func (r *job) checkOneMoment(t *target) error {
+	had := t.live.GetRestore()
+	switch {
+	case r.opts.Merge:
+	case t.standing == own:
+		return errTwoMoments(t, "is the one that was backed up")
+	case !r.isKnownTo(t), had.GetRestoring() != "":
+	case had.GetRestored() == r.mark(), had.GetRestored() == r.last().Contents.ID:
+		t.complete = true
+	default:
+		return errTwoMoments(t, "has had a later backup")
+	}
 	return nil
+}
+
+func errTwoMoments(t *target, cause string) error {
+	return fmt.Errorf("tenant %q %s, so a restore would mix two moments; to take back writes, use coordinator undo; "+
+		"to read old values, restore with %s; to add the keys that it lacks, even those deleted long ago, add -merge",
+		t.id, cause, human.ShellLine("-tenant", t.from, "-into", "NAME"))
 }
 
 // checkReadable fails if the files lack a tenant's keys, or have one that a coordinator would refuse.
@@ -274,10 +301,10 @@ func (r *job) hasVersions(t *target) bool {
 func (r *job) errForeign(t *target) error {
 	if r.opts.Into != "" {
 		return fmt.Errorf("tenant %q is not empty, and not a copy of tenant %q of this backup; "+
-			"choose another name for -into, or add -create=false to merge into the tenant", t.id, t.from)
+			"choose another name for -into, or add -merge to mix the two", t.id, t.from)
 	}
 	return fmt.Errorf("tenant %q is not empty, and may be another customer's: it is not the tenant that was backed "+
 		"up, and no restore has filled it from that one; restore under another name with %s, "+
 		"or merge the two with %s", t.id, human.ShellLine("-tenant", t.from, "-into", "NAME"),
-		human.ShellLine("-tenant", t.from, "-into", t.id, "-create=false"))
+		human.ShellLine("-tenant", t.from, "-into", t.id, "-merge"))
 }

@@ -20,7 +20,7 @@ import (
 
 // restoreTenant sends the versions of one of the backup's tenants. An existing tenant must have passed job.close.
 func (r *job) restoreTenant(ctx context.Context, t *target, open tenantOpener) error {
-	if t.standing == idle || (r.catchUp != nil && r.catchUp.unchanged[t.from]) {
+	if t.standing == idle || t.complete || (r.catchUp != nil && r.catchUp.unchanged[t.from]) {
 		return nil
 	}
 	settings, versions, err := open(ctx, t.from)
@@ -130,9 +130,9 @@ func (r *job) claim(ctx context.Context, t *target, settings *format.Tenant) err
 // create creates a closed tenant like t, if the options allow. An existing tenant is no error, because an earlier
 // attempt may have created it before it lost the response.
 func (r *job) create(ctx context.Context, id string, t *format.Tenant, state *pb.RestoreState) error {
-	if !r.opts.Create {
+	if r.opts.Merge {
 		_, err := remote.Call(ctx, r.conn, r.conn.GetTenant, &pb.GetTenantRequest{TenantId: id})
-		return fmt.Errorf("tenant %q of the backup does not exist here, and -create=false: %w",
+		return fmt.Errorf("tenant %q of the backup does not exist here, and -merge creates none: %w",
 			id, cmp.Or(err, errSignedUp))
 	}
 	// The backup may have a reserved id, and the coordinator's refusal could not name the flags.

@@ -366,7 +366,7 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 // suggestRestore says how to get the keys of the first backup without an undo.
 func (u *job) suggestRestore(id string, paths []string) string {
 	o := restore.Options{
-		Tenant: id, Into: "NEW", Create: true, IdentityFiles: u.opts.IdentityFiles, Cluster: u.opts.Cluster,
+		Tenant: id, Into: "NEW", IdentityFiles: u.opts.IdentityFiles, Cluster: u.opts.Cluster,
 	}
 	if objectstore.IsLocation(paths[0]) {
 		o.At = u.report.From

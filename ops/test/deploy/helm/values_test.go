@@ -166,6 +166,7 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 		"stores: {postgresCA: ca.pem}":             "rename the key",
 		"backup: {every: 30s}":                     "at '/backup/every'",
 		"backup: {url: 's3://b/', keep: ''}":       "needs backup.keep",
+		"backup: {keep: 6m}":                       "at '/backup/keep'",
 		"backup: {keep: 0d}":                       "at '/backup/keep'",
 		"backup: {keep: a month}":                  "at '/backup/keep'",
 		"backup: {recipients: [AGE-SECRET-KEY-1]}": "at '/backup/recipients/0'",

@@ -100,7 +100,7 @@ func behind(t *testing.T, p program, duration time.Duration) {
 
 	backup := filepath.Join(t.TempDir(), "backup")
 	front.Expect(0, "", "backup", "-out", backup)
-	front.Expect(0, "", "restore", backup)
+	front.Expect(0, "", "restore", "-merge", backup)
 	checkHugeValue(proxy, c.GRPC, busy)
 }
 

@@ -92,7 +92,7 @@ func TestNightlyBackups(t *testing.T) {
 	left := s.expect(location, "full full full")
 	s.get("night ly/notes.json")
 	// The last one is not encrypted. It shares no version with the target, whose only key has changed since.
-	target.run("restore", location, "-tenant", "shop", "-into", "shop", "-create=false")
+	target.run("restore", location, "-tenant", "shop", "-into", "shop", "-merge")
 	target.fails("it is encrypted", "restore", location, "-cluster", left[0].Cluster)
 }
 

@@ -136,7 +136,10 @@ func cutOff(t *testing.T, coordinator harness.Endpoint, enough func() bool, args
 }
 
 // restored is the output of restore -json.
-type restored struct{ Tenants, Versions, Written, Kept int64 }
+type restored struct {
+	Tenants, Versions, Written, Kept int64
+	Skipped                          []string `json:"skipped_tenants"`
+}
 
 func restoreFile(t *testing.T, p *harness.Process, file string) (r restored) {
 	t.Helper()
@@ -201,8 +204,8 @@ func TestBackupAndRestore(t *testing.T) {
 	first := other.AddNode("other-1")
 	harness.StartAll(first, other.AddNode("other-2"))
 	b.AwaitNodes(2, harness.StartTimeout)
-	_, stderr, code := b.Command("restore", "-create=false", file)
-	if code != 1 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -create=false`) {
+	_, stderr, code := b.Command("restore", "-merge", file)
+	if code != 1 || !strings.Contains(stderr, `tenant "brief" of the backup does not exist here, and -merge`) {
 		t.Errorf("restore of tenants that do not exist: %d, %s", code, stderr)
 	}
 	if _, stderr, code := b.Command("restore", "-tenant", "default", file); code != 1 ||
@@ -245,7 +248,7 @@ func TestBackupAndRestore(t *testing.T) {
 	cutOff(t, b.Endpoint, func() bool { return harness.Metric(t, first.Process, "storage_keys") > 1500 },
 		"restore", file)
 	r := restoreFile(t, b, file)
-	if r.Tenants != 2 || r.Kept < 1000 || r.Written < 1000 || r.Kept+r.Written != r.Versions {
+	if int(r.Tenants)+len(r.Skipped) != 2 || r.Kept < 1000 || r.Written < 1000 || r.Kept+r.Written != r.Versions {
 		t.Errorf("the second restore: %+v, want some versions found and the others written", r)
 	}
 	sameStored(t, exportOf(t, client), want)
@@ -396,7 +399,7 @@ func TestLimitsDoNotStopARestore(t *testing.T) {
 	if limits := target.Run("tenant", "limits", "slow"); !strings.Contains(limits, "777") {
 		t.Errorf("limits after the restore:\n%s", limits)
 	}
-	target.Run("restore", file)
+	target.Run("restore", "-merge", file)
 	store := t.TempDir() + "/"
 	from := momentOf(t, target.Run("backup", "-json", "-out", store))
 	target.Run("delete", "-tenant", "slow", "a")

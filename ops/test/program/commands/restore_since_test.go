@@ -59,7 +59,7 @@ func TestRestoreSinceAFile(t *testing.T) {
 
 	target.Expect(0, "20 versions", "restore", "-since", full, second)
 	target.catchUp(source, 6, "-since", second, full, second, third)
-	target.Expect(0, "1 written, 6 already there", "restore", "-since", second, third)
+	target.Expect(0, "1 version of 2 tenants: 1 written", "restore", "-since", second, third)
 	target.Expect(0, "created", "get", "-tenant", "new", "k")
 
 	target.Run("restore", full, "-tenant", "shop", "-into", "copy")
@@ -97,7 +97,7 @@ func TestRestoreSinceInAStore(t *testing.T) {
 	must.Succeed(t, err)
 	must.Succeed(t, os.WriteFile(full, make([]byte, len(intact)), 0o600))
 	target.catchUp(source, 6, store, "-since", second)
-	target.catchUp(source, 2, store, "-since", filepath.Base(third))
+	target.catchUp(source, 2, store, "-merge", "-since", filepath.Base(third))
 	must.Succeed(t, os.WriteFile(full, intact, 0o600))
 
 	source.Run("delete", "-tenant", "shop", orderKey(1))

@@ -16,7 +16,7 @@ func TestRestoreFromStandardInput(t *testing.T) {
 	p.Run("put", "k", "old")
 	saved, _, _ := p.Command("backup", "-out", "-")
 	p.Run("put", "k", "new")
-	stdout, stderr, code := p.Feed(strings.NewReader(saved), "restore", "-")
+	stdout, stderr, code := p.Feed(strings.NewReader(saved), "restore", "-merge", "-")
 	if code != 0 || !strings.Contains(stdout, "0 written, 1 kept because they are newer") {
 		t.Errorf("exit %d, %s%s", code, stdout, stderr)
 	}
@@ -54,7 +54,7 @@ func TestRestoreIntoAnotherTenant(t *testing.T) {
 		!strings.Contains(stderr, "not empty") {
 		t.Errorf("into a live tenant: exit %d, %s", code, stderr)
 	}
-	for _, into := range [][]string{{"copy"}, {"empty"}, {"live", "-create=false"}} {
+	for _, into := range [][]string{{"copy"}, {"empty"}, {"live", "-merge"}} {
 		out := p.Run(append([]string{"restore", dir, "-tenant", "shop", "-into"}, into...)...)
 		if !strings.Contains(out, "4 versions of 1 tenant: 4 written") {
 			t.Errorf("into %v: %s", into, out)
@@ -74,7 +74,7 @@ func TestRestoreIntoAnotherTenant(t *testing.T) {
 	p.Run("tenant", "delete", "-yes", "copy")
 	p.Run("tenant", "delete", "-yes", "shop")
 	p.Run("tenant", "create", "shop")
-	_, stderr, code := p.Command("restore", dir)
+	_, stderr, code := p.Command("restore", "-merge", dir)
 	if code != 0 || !strings.Contains(stderr, `skipping tenant "copy"`) ||
 		!strings.Contains(stderr, `skipping tenant "shop"`) {
 		t.Errorf("exit %d, %s", code, stderr)
