@@ -46,7 +46,8 @@ their earlier content back, and those created in between are deleted. That also
 reverts good writes, unless -prefix or -keys excludes their keys. If a key may
 have been written between a backup and -from or -to, it only shows the plan.
 
-A key that was written again after the second backup is a conflict too. With any
+A key that was written again after the second backup is a conflict too, even if
+it has its earlier content, unless no other key needs a write. With any
 conflict, the exit code is 1, and only -skip-conflicts writes the tenant's other
 keys. With -subject, those whose transaction has a conflict are marked.
 

@@ -152,15 +152,14 @@ func (g *undoCommand) warnings(r *undo.Report) (warnings []string) {
 		warn("These logs break off before the period. Unless their coordinators crashed then, their later lines are "+
 			"missing: %s.", human.Abridge(r.StaleLogs, "; "))
 	}
-	if r.Unexplained > 0 {
-		warn("No line explains %s of other keys in the backups. Unless a restore or an undo ran in the period, a "+
-			"coordinator's log may be missing.", human.Count(r.Unexplained, "version"))
-	}
 	if len(r.Unlogged) > 0 {
 		warn("The log of writes is or was off in these tenants, so writes of %s may remain there: %s",
 			subject, strings.Join(r.Unlogged, ", "))
 	}
-	if r.Earlier > 0 {
+	if r.Earlier > 0 && g.opts.Subject == "" {
+		warn("The first backup is from later in the second of -from, and holds writes of that second to %s. If the "+
+			"mistake began then, give an earlier -from.", human.Count(r.Earlier, "key"))
+	} else if r.Earlier > 0 {
 		warn("The logs have %s of %s before the period. If the mistake began then, give an earlier -from.",
 			human.Count(r.Earlier, "write"), subject)
 	}

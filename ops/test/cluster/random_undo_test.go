@@ -113,7 +113,7 @@ func (w *undoWorkload) send(req coord.TransactionRequest) error {
 func (w *undoWorkload) work() {
 	if !w.resting.Load() {
 		pair := w.c.Rand.Perm(undoAccounts)
-		amount := 1 + w.c.Rand.IntN(1e9) // A balance that returned by chance would count as undone already.
+		amount := 1 + w.c.Rand.IntN(2) // Balances often return to an earlier value.
 		_ = w.send(cluster.Transfer(w.accounts[pair[0]], w.accounts[pair[1]], amount))
 	}
 	_ = w.audit()

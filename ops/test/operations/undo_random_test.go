@@ -38,12 +38,14 @@ type modelKey struct {
 	damaged     bool
 	overwritten bool // overwritten is set if a good write has followed the damage.
 	inDoubt     bool // inDoubt is set if a write of the key has a line without a version, which may cause a conflict.
+	endsBad     bool // endsBad is set if the last write is a bad one.
 	// partners has the other keys of the bad transactions that wrote the key.
 	partners []string
 }
 
 func (k *modelKey) write(subject, value string) {
 	k.value = value
+	k.endsBad = subject == badSubject
 	switch {
 	case subject == badSubject:
 		k.damaged = true
@@ -55,8 +57,11 @@ func (k *modelKey) write(subject, value string) {
 	}
 }
 
-func (k *modelKey) conflicts() bool {
-	return k.damaged && (!k.held || (k.overwritten && k.value != k.target))
+// conflicts says what an undo makes of the key. A repeated one has nothing to write.
+func (k *modelKey) conflicts(repeated bool) bool {
+	finishedJob := k.target == "" && !k.endsBad && len(k.partners) == 0
+	harmless := k.value == k.target && (repeated || finishedJob)
+	return k.damaged && (!k.held || (k.overwritten && !harmless))
 }
 
 // deploySite is a cluster whose coordinators check tokens, and log the writes of two tenants.
@@ -222,7 +227,7 @@ func (s *deploySite) backUpAll() time.Time {
 }
 
 // undoAndCompare undoes the bad subject in all tenants, compares each key with the model, and counts the actions.
-func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
+func (s *deploySite) undoAndCompare(from, to time.Time, repeated bool) map[undo.Action]int {
 	decisions := map[[2]string]undo.Decision{}
 	actions := map[undo.Action]int{}
 	report, err := undo.Run(s.Context(), s.conn, []string{s.store.Path("")}, undo.Options{
@@ -252,7 +257,7 @@ func (s *deploySite) undoAndCompare(from, to time.Time) map[undo.Action]int {
 			s.Errorf("%v is %q, want %q; the model has %+v, and the conflict is %q", name, found.Value, want, k, reason)
 		}
 		versionless := k.inDoubt || strings.Contains(reason, "without a version")
-		if k.conflicts() != (reason != "") && !versionless {
+		if k.conflicts(repeated) != (reason != "") && !versionless {
 			s.Errorf("%v has the conflict %q, but the model has %+v", name, reason, k)
 		}
 	}
@@ -322,11 +327,11 @@ func tryBadDeploy(t *testing.T, seed uint64) error {
 		if commits := s.Commits(); commits.Paths[coord.PathOneRound] == 0 || commits.WithLocks() == 0 {
 			s.Errorf("the run lacks a kind of commit: %v", commits)
 		}
-		first := s.undoAndCompare(from, to)
+		first := s.undoAndCompare(from, to, false)
 		if first[undo.ActionRestore] == 0 || first[undo.ActionDelete] == 0 || first[undo.ActionConflict] == 0 {
 			s.Errorf("the run lacks an action: %v", first)
 		}
-		if again := s.undoAndCompare(from, to); again[undo.ActionRestore]+again[undo.ActionDelete] > 0 {
+		if again := s.undoAndCompare(from, to, true); again[undo.ActionRestore]+again[undo.ActionDelete] > 0 {
 			s.Errorf("the repeated undo has written: %v", again)
 		}
 	})

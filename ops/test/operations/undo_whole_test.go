@@ -92,6 +92,88 @@ func TestBackup_SmallUndoWritesNothingAfterALateConflict(t *testing.T) {
 	})
 }
 
+func TestBackup_UndoTakesNoEqualBalanceForUndone(t *testing.T) {
+	withTransfer(t, func(s *chainSite, opts undo.Options) {
+		refill := func() { s.write("shop", "a", "100") }
+		late, err := s.tryUndo(opts, beforeWriting{call: refill})
+		s.Must(err)
+		s.expect("refilled after the check", late.Counts, "map[conflict:1 restore:1]")
+		for _, opts.Plan = range []bool{true, false} {
+			s.expect("refilled before the check", s.runUndo(opts).Counts, "map[conflict:1 restore:1]")
+		}
+		s.expectStored("b", "110")
+
+		opts.SkipConflicts = true
+		s.expect("skipped", s.runUndo(opts).Counts, "map[conflict:1 restore:1]")
+		opts.SkipConflicts = false
+		s.expect("repeated", s.runUndo(opts).Counts, "map[none:2]")
+	})
+}
+
+func TestBackup_UndoTakesNoRedeemedVoucherForUndone(t *testing.T) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		s.write("shop", "account", "100")
+		opts := s.around(func() {
+			s.write("shop", "account", "90")
+			s.write("shop", "voucher", "10")
+		})
+		_, err := s.conn.DeleteKeyValue(s.Context(), &pb.DeleteKeyValueRequest{TenantId: "shop", Key: "voucher"})
+		s.Must(err)
+		s.expect("counts", s.runUndo(opts).Counts, "map[conflict:1 restore:1]")
+		s.expectStored("account", "90")
+	})
+}
+
+func TestBackup_KeyThatExpiresDuringAnUndoIsNoConflict(t *testing.T) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		opts := s.around(func() {
+			s.write("shop", "cart", "bad")
+			req := &pb.WriteKeyValueRequest{TenantId: "shop", Key: "session", Value: []byte("bad"), TtlSeconds: 300}
+			_, err := s.conn.WriteKeyValue(s.Context(), req)
+			s.Must(err)
+		})
+		slow := s.intercepted(func(request any) error {
+			if req, _ := request.(*pb.UndoChangesRequest); req.GetPlan() {
+				time.Sleep(30 * time.Second)
+			}
+			return nil
+		})
+		slow.store = s.store
+		time.Sleep(time.Until(opts.To.Add(280 * time.Second)))
+		s.expect("counts", slow.runUndo(opts).Counts, "map[delete:1 none:1]")
+	})
+}
+
+func TestBackup_LargeUndoThatWasKilledBeforeItsCheckTakesNoEqualBalanceForUndone(t *testing.T) {
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		s.write("shop", "a", "100")
+		opts := s.around(func() {
+			s.write("shop", "a", "90")
+			s.fillBeyondATransaction("bad")
+		})
+		s.write("shop", "a", "100")
+		closed := false
+		dying := s.intercepted(func(request any) error {
+			if closed {
+				return status.Error(codes.Internal, "killed")
+			}
+			_, closed = request.(*pb.SetTenantRequest)
+			return nil
+		})
+		dying.store = s.store
+		_, err := dying.tryUndo(opts, progress.Silent{})
+		s.expect("killed", err != nil, "true")
+		s.expectShopClosed(true)
+
+		result := s.runUndo(opts)
+		s.expect("conflicts and writes", fmt.Sprint(result.Counts[undo.ActionConflict], result.Applied), "1 false")
+		s.expectShopClosed(false)
+	})
+}
+
 // undoCalls passes each call of UndoChanges that writes to a function.
 type undoCalls struct {
 	pb.CoordinatorServiceClient

@@ -112,6 +112,16 @@ func (t *undoTransaction) run(view coord.ReadView) (map[string]coord.Mutation, a
 		response.Outcomes = append(response.Outcomes, outcome)
 	}
 
+	// A client's write may have given a key its earlier content by chance. The caller has judged those with Keep.
+	for i, u := range t.undos {
+		undone := response.Outcomes[i] == pb.UndoChangesResponse_OUTCOME_ALREADY_UNDONE
+		expired := !u.from.Live(view.Now) && !u.to.Live(view.Now)
+		if len(changes) > 0 && undone && !u.Keep && !expired {
+			conflicts = true
+			response.Outcomes[i] = pb.UndoChangesResponse_OUTCOME_CONFLICT
+		}
+	}
+
 	if conflicts && !t.skipConflicts {
 		response.Withheld = true
 		return nil, response, nil

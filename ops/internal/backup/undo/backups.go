@@ -75,7 +75,10 @@ func (u *job) readBackups(ctx context.Context, paths []string) (err error) {
 			t.Err = u.compare(ctx, t, &cursors)
 		}
 	}
-	return ctx.Err()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return u.checkExplained()
 }
 
 // selectTenants finds the tenants to undo, once the two moments are known.
@@ -103,7 +106,7 @@ func (u *job) openStore(ctx context.Context, a *source.Opener, location string) 
 	if a.Store, err = objectstore.Open(ctx, location, u.opts.Timeout); err != nil {
 		return err
 	}
-	x, err := archive.ListAround(ctx, a.Store, u.opts.From, u.opts.To)
+	x, err := archive.ListAround(ctx, a.Store, cmp.Or(u.opts.Start, u.opts.From), u.opts.From, u.opts.To)
 	if err != nil {
 		return err
 	}
@@ -266,7 +269,10 @@ func (u *job) choose(entries []*archive.Entry) (from, to *archive.Entry, err err
 	entries = archive.ByTime(entries)
 	entries = slices.DeleteFunc(entries, func(e *archive.Entry) bool { return e.Only != "" && e.Only != u.opts.Tenant })
 	for _, e := range entries {
-		if !e.Time.After(u.opts.From) {
+		// A backup from later in the second of -from may hold the first bad writes. With the log, an earlier backup
+		// takes back no more good ones.
+		mayBeLate := u.opts.Subject != "" && !u.opts.Start.IsZero() && e.Time.After(u.opts.Start)
+		if !e.Time.After(u.opts.From) && (from == nil || !mayBeLate) {
 			from = e
 		}
 		if to == nil && !e.Time.Before(u.opts.To) {
@@ -359,6 +365,7 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 		return errors.New("the two backups disagree about the tenant's partition rule")
 	}
 	t.closed = live.GetClosed()
+	t.recorded = live.GetUndone()
 	t.interrupted = live.GetClosedForUndo() == u.id()
 	return u.checkAudit(t, from, to)
 }

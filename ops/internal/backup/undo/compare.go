@@ -28,6 +28,8 @@ type difference struct {
 	Doubtful bool   // Doubtful is set if the earlier content in Change may not be that of the last good write.
 	Expires  bool   // Expires is set if the earlier value expires, at a time after the first backup.
 	From, To string // From and To are excerpts.
+	// AbsentFrom is when the key has a value in neither backup any more, in Unix nanoseconds, or 0 for never.
+	AbsentFrom int64
 
 	LaterWriter  string          // LaterWriter is what to report if the key has the earlier content already.
 	Transactions []transactionID // Transactions has those that the undo of the key takes back.
@@ -97,14 +99,18 @@ func (u *job) compare(ctx context.Context, t *tenant, cursors *merge.Cursors) er
 
 // addChanged returns a key to the first backup, if the key differs and the filters select it.
 func (c *comparison) addChanged(key string, from, to *merge.Content) error {
+	named := c.keys != nil && c.keys.names(key)
+	selected := c.opts.selects(key) && (c.keys == nil || named)
+	if selected && c.isAfterStart(from) {
+		c.report.Earlier++
+	}
 	if from.Equals(to) {
 		return nil
 	}
-	named := c.keys != nil && c.keys.names(key)
 	if named {
 		c.tenant.Unchanged--
 	}
-	if !c.opts.selects(key) || (c.keys != nil && !named) {
+	if !selected {
 		c.tenant.Excluded++
 		return nil
 	}
@@ -120,6 +126,12 @@ func (c *comparison) addChanged(key string, from, to *merge.Content) error {
 		c.tenant.Outside++
 	}
 	return c.add(d, to)
+}
+
+// isAfterStart reports whether the first backup holds a write from after Options.Start, which lies in the same second.
+func (c *comparison) isAfterStart(from *merge.Content) bool {
+	start := c.opts.Start
+	return !start.IsZero() && start.Before(c.report.From) && from.Decoded.Change().Timestamp >= start.UnixNano()
 }
 
 // hasUnnamedVersion reports whether a backup in between holds a version that Options.KeyFiles do not call bad.
@@ -163,6 +175,9 @@ func (c *comparison) addWritten(key string, from, to *merge.Content) error {
 		c.report.Later += v.later
 	}
 	if v.untouched {
+		if h != nil && h.hasStranger(from, to) {
+			c.report.Unexplained++
+		}
 		if !from.Equals(to) {
 			c.tenant.Excluded++
 		}
@@ -255,6 +270,8 @@ func (c *comparison) describe(key string, from, to *merge.Content, conflict stri
 		Expires: from.Decoded.Expires > c.report.From.UnixNano(),
 		From:    annotate(from, a),
 		To:      annotate(to, b),
+
+		AbsentFrom: absentFrom(from, to),
 	}
 }
 

@@ -56,7 +56,7 @@ func (r *run) add(s span) (repeated bool) {
 }
 
 // coverage finds out whether logs lack lines between two moments. The lines may come in any order, and more than once.
-// It cannot notice a process of which the logs have no line at all.
+// It cannot notice a process of which the logs have no line at all; see job.checkExplained.
 type coverage struct {
 	from, to time.Time
 

@@ -4,7 +4,8 @@
 // An undo does not reuse the RPC of restores, because an older coordinator would ignore a new condition in that RPC.
 //
 // The invariant: an undo replaces only what the second backup holds. A key that was written since is a conflict, and
-// stays as it is.
+// stays as it is. That holds even if it has its earlier content again, unless no key remains to be written
+// (returned.go).
 //
 // An undo by subject joins two sources. The log of writes says who wrote each version, and the backups have the
 // contents of some versions. A key returns to its last version before the subject's first write, and only if the two

@@ -18,6 +18,8 @@ const (
 	clockSlack = time.Second
 	// writeSlack is how far it may be behind, because a line is written when the request ends.
 	writeSlack = time.Minute
+	// putAge is how much older than its arrival a put can be, which has the time at which the client's call began.
+	putAge = 2 * time.Second
 )
 
 // author is the holder of a token.
@@ -131,6 +133,11 @@ func (h *history) find(version coord.ChangeID) *write {
 		return nil
 	}
 	return &h.writes[i]
+}
+
+// hasStranger reports whether a backup after the first holds a decided version that no line can explain.
+func (h *history) hasStranger(from, to *merge.Content) bool {
+	return len(h.versionless) == 0 && !to.GetUndecided() && h.strangers.besides(from.Decoded.Change())
 }
 
 // verdict says what to do with a key. The zero verdict returns the key to its version in the first backup.

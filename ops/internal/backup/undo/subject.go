@@ -200,6 +200,8 @@ func (s *subjectLog) place(w *loggedWrite) int {
 	} else {
 		if start.Equal(s.report.From) {
 			start = start.Add(-writeSlack)
+		} else if !w.Duplicate && !w.At.Before(start) {
+			start = start.Add(-putAge) // The operator takes -from from the first bad line, not from its version.
 		}
 		if end.Equal(s.report.To) {
 			end = end.Add(writeSlack)
@@ -349,6 +351,16 @@ func (s *subjectLog) countIfUnexplained(tenant string, v *format.Version, versio
 		s.report.Unexplained++
 		s.logged.add(item) // Several backups can hold the version.
 	}
+}
+
+// checkExplained treats it as a hole if the backups hold versions without a line. Only they show that the log of a
+// coordinator is missing altogether.
+func (u *job) checkExplained() error {
+	if u.report.Unexplained == 0 {
+		return nil
+	}
+	return u.noteHoles(fmt.Sprintf("no line explains %s in the backups, so a coordinator's log is missing, unless a "+
+		"restore or an undo ran in the period", human.Count(u.report.Unexplained, "version")))
 }
 
 // close releases the temporary file, unless s is nil.

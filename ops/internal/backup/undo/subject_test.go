@@ -280,8 +280,54 @@ func TestUndoCountsExpiredValuesAndUnexplainedVersions(t *testing.T) {
 
 	c.backups = []backuptest.Held{{}, good, bad, bad}
 	c.log = []request{by("app", good), by("deploy", bad).with(`"key":"other"`)}
-	if _, r := c.try(t, Options{}); r.Unexplained != 1 {
+	if _, r := c.try(t, Options{AcceptHoles: true}); r.Unexplained != 1 || len(r.Holes) != 1 {
 		t.Errorf("got %+v, want one unexplained version", r)
+	}
+}
+
+func TestUndo_VersionWithoutALineIsAGap(t *testing.T) {
+	old := wroteAt(-0.5, "old")
+	bad := wroteAt(40, "bad")
+	for name, log := range map[string][]request{
+		"a key without lines":       {by("deploy", bad).with(`"key":"other"`)},
+		"a key with an earlier one": {by("deploy", old)},
+	} {
+		c := subjectCase{backups: []backuptest.Held{old, bad}, log: log}
+		if got, _ := c.try(t, Options{}); !strings.Contains(got, "nothing was written: no line explains 1 version") {
+			t.Errorf("%s: got %q, want a gap", name, got)
+		}
+	}
+}
+
+func TestUndo_PeriodBeginsWithTheLineOfAPutThatWasUnderWay(t *testing.T) {
+	bad := wroteAt(40, "bad")
+	arrival := minute(40).Add(putAge)
+	line := by("deploy", bad).with(fmt.Sprintf(`"time":%q`, archive.FormatMoment(arrival)))
+	c := subjectCase{backups: []backuptest.Held{wroteAt(-5, "old"), bad}, log: []request{line}}
+	if got, _ := c.try(t, Options{Start: arrival}); got != "restore old" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestUndo_BackupLaterInTheSecondOfFromHidesNoBadWrite(t *testing.T) {
+	start := minute(30)
+	bad := backuptest.Wrote(start.Add(200*time.Millisecond).UnixNano(), "bad")
+	paths := []string{
+		wroteAt(-5, "old").Save(t, firstMoment), bad.Save(t, start.Add(400*time.Millisecond)),
+		bad.Save(t, secondMoment),
+	}
+	opts := Options{Tenant: "shop", Start: start, From: start.Add(time.Second - 1), To: secondMoment}
+	server := &oneKey{live: bad.Version}
+	if r, err := Run(t.Context(), server.conn(), paths, opts, progress.Silent{}); err != nil || r.Earlier != 1 {
+		t.Errorf("without a subject: %+v, %v", r, err)
+	}
+
+	opts.Subject = "deploy"
+	opts.Logs = []string{"-"}
+	opts.Stdin = strings.NewReader(wholeLog([]request{by("deploy", bad)}))
+	_, err := Run(t.Context(), server.conn(), paths, opts, progress.Silent{})
+	if err != nil || string(server.mutation.Value) != "old" {
+		t.Errorf("with a subject: %v, %v", server.mutation, err)
 	}
 }
 

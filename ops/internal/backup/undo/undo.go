@@ -168,12 +168,17 @@ type Report struct {
 	Start, End time.Time // Start and End bound the period of the writes to undo.
 	Tenants    []*Result // Tenants is sorted by id.
 
+	// Earlier counts the subject's writes before the period, which stay. Without Options.Subject, it counts the
+	// selected keys of which the first backup holds a write from after Options.Start.
+	Earlier int64
+
 	// The other fields are set only with Options.Subject.
-	Earlier, Later int64    // These count the subject's writes before and after the period, which stay.
-	Holes          []string // Holes describes the holes that Options.AcceptHoles has accepted.
-	StaleLogs      []string // StaleLogs describes the logs that break off before the period.
-	Unlogged       []string // Unlogged has the ids of the selected tenants whose log of writes is or was off.
+	Later     int64    // Later counts the subject's writes after the period, which stay.
+	Holes     []string // Holes describes the holes that Options.AcceptHoles has accepted.
+	StaleLogs []string // StaleLogs describes the logs that break off before the period.
+	Unlogged  []string // Unlogged has the ids of the selected tenants whose log of writes is or was off.
 	// Unexplained counts the versions from the period that no line names, of keys that the subject did not write.
+	// They are one of the Holes.
 	Unexplained int64
 }
 
@@ -225,6 +230,7 @@ type job struct {
 	reporter progress.Reporter
 	cluster  string    // cluster is the id of the live cluster.
 	now      time.Time // now is the start of the undo by the cluster's clock.
+	began    time.Time // began is the same by this process's clock.
 
 	from, to    []*source.File // Each chain is sorted oldest first. The two may share files.
 	keys        *keySet        // keys is nil without Options.KeyFiles.
@@ -248,6 +254,8 @@ type tenant struct {
 	selected   int64 // selected counts the keys in those differences.
 	bytes      int   // bytes is the size of their changes in a request.
 	undone     coord.UndonePeriod
+	recorded   []*pb.UndonePeriod // recorded has the periods of earlier undos.
+	returned   map[keyDigest]bool // returned has the keys that conflict although they have their earlier content.
 
 	closed      bool // closed is set if the undo has found the tenant closed.
 	interrupted bool // interrupted is set if an earlier run of this undo has left it so.
@@ -262,13 +270,14 @@ type tenant struct {
 func Run(
 	ctx context.Context, conn *remote.Conn, paths []string, opts Options, reporter progress.Reporter,
 ) (*Report, error) {
+	began := time.Now()
 	cluster, err := conn.DescribeCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
 	u := &job{
 		opts: opts, conn: conn, reporter: reporter,
-		cluster: cluster.GetClusterId(), now: time.UnixMilli(cluster.GetMomentMs()),
+		cluster: cluster.GetClusterId(), now: time.UnixMilli(cluster.GetMomentMs()), began: began,
 	}
 	if u.differences, err = newScratch[[]difference](); err != nil {
 		return nil, err
@@ -302,9 +311,16 @@ func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed boo
 		return nil, false, err
 	}
 	defer decided.close()
-	conflicts, err := u.sendAll(ctx, t, "checking", u.decideAll, decided.add)
-	if err != nil {
+	if err := u.askAll(ctx, t, decided); err != nil {
 		return nil, false, fmt.Errorf("check the keys: %w; nothing was written", err)
+	}
+	conflicts := t.resetCounts()
+	err = decided.each(0, decided.size, func(batch []difference) error {
+		t.recordAll(batch, conflicts)
+		return nil
+	})
+	if err != nil {
+		return nil, false, err
 	}
 
 	permitted := u.opts.SkipConflicts || t.Counts[ActionConflict] == 0
@@ -312,9 +328,37 @@ func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed boo
 		return conflicts, true, nil
 	}
 	return conflicts, false, decided.each(0, decided.size, func(batch []difference) error {
+		for i := range batch {
+			t.markReturned(&batch[i])
+		}
 		t.recordCaveats(batch, conflicts)
 		return u.publish(ctx, t, batch, conflicts)
 	})
+}
+
+// askAll stores what would happen to each key of a tenant, and finds the keys that have returned.
+func (u *job) askAll(ctx context.Context, t *tenant, decided *scratch[[]difference]) error {
+	t.returned = nil
+	returned := map[keyDigest]bool{}
+	begun := t.wasBegun()
+	writes := false
+	err := u.sendAll(ctx, t, "checking", u.decideAll, func(batch []difference) error {
+		now := u.now.Add(time.Since(u.began))
+		for i := range batch {
+			d := &batch[i]
+			writes = writes || d.Action == ActionRestore || d.Action == ActionDelete
+			if !begun && d.hasReturned(now) {
+				returned[digestOf(d.Change.Key, "")] = true
+			} else {
+				d.dropContent()
+			}
+		}
+		return decided.add(batch)
+	})
+	if writes {
+		t.returned = returned
+	}
+	return err
 }
 
 // apply writes the keys. It publishes each batch at once, so that an interrupted undo has told what it did. The caveats
@@ -325,7 +369,9 @@ func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet, decid
 		return err
 	}
 	defer decided.close()
-	conflicts, err := u.sendAll(ctx, t, "undoing", decide, func(batch []difference) error {
+	conflicts := t.resetCounts()
+	err = u.sendAll(ctx, t, "undoing", decide, func(batch []difference) error {
+		t.recordAll(batch, conflicts)
 		if err := u.publish(ctx, t, batch, expected); err != nil {
 			return err
 		}
@@ -347,35 +393,48 @@ func (u *job) apply(ctx context.Context, t *tenant, expected *conflictSet, decid
 // decider lets the coordinator decide a tenant's differences, and passes each to decided once, in batches.
 type decider func(ctx context.Context, t *tenant, decided func([]difference) error) error
 
-// sendAll lets the coordinator decide a tenant's differences, records the decisions, and passes each decided batch on.
+// sendAll lets the coordinator decide a tenant's differences, shows the progress, and passes each decided batch on.
 func (u *job) sendAll(
 	ctx context.Context, t *tenant, step string, decide decider, each func([]difference) error,
-) (*conflictSet, error) {
+) error {
+	var done atomic.Int64
+	defer u.reporter.Show(progress.Func(func() string {
+		return fmt.Sprintf("%s %s: %d of %s", step, human.Text(t.Tenant), done.Load(), human.Count(t.selected, "key"))
+	}))()
+	return decide(ctx, t, func(batch []difference) error {
+		done.Add(int64(len(batch)))
+		return each(batch)
+	})
+}
+
+// resetCounts forgets the decisions so far, and returns a set for the conflicts among the next.
+func (t *tenant) resetCounts() *conflictSet {
 	t.Counts = map[Action]int64{}
 	t.Expired = 0
 	t.Examples = nil
 	t.Conflicts = nil
 	t.Rewritten = Listing{}
-	var done atomic.Int64
-	defer u.reporter.Show(progress.Func(func() string {
-		return fmt.Sprintf("%s %s: %d of %s", step, human.Text(t.Tenant), done.Load(), human.Count(t.selected, "key"))
-	}))()
+	return newConflictSet()
+}
 
-	conflicts := newConflictSet()
-	err := decide(ctx, t, func(batch []difference) error {
-		for i := range batch {
-			d := &batch[i]
-			t.record(d)
-			if d.Action == ActionConflict {
-				conflicts.add(d)
-			} else {
-				d.Change = &pb.UndoChange{Key: d.Change.Key} // The value would only fill a temporary file.
-			}
+// recordAll adds decided keys to the result, and to the conflicts.
+func (t *tenant) recordAll(batch []difference, conflicts *conflictSet) {
+	for i := range batch {
+		d := &batch[i]
+		t.markReturned(d)
+		t.record(d)
+		if d.Action == ActionConflict {
+			conflicts.add(d)
 		}
-		done.Add(int64(len(batch)))
-		return each(batch)
-	})
-	return conflicts, err
+		d.dropContent()
+	}
+}
+
+// dropContent forgets the earlier content of a decided key without a conflict. It would only fill a temporary file.
+func (d *difference) dropContent() {
+	if d.Action != ActionConflict {
+		d.Change = &pb.UndoChange{Key: d.Change.Key}
+	}
 }
 
 // send makes one request for a tenant, and retries after transient errors.

@@ -24,7 +24,8 @@ func (u *job) undo(ctx context.Context, t *tenant) error {
 		return err
 	}
 
-	if t.selected <= coord.MaxTransactionKeys && t.bytes <= coord.MaxChangedBytes {
+	// A transaction would take the keys that an earlier run has written for conflicts.
+	if t.selected <= coord.MaxTransactionKeys && t.bytes <= coord.MaxChangedBytes && !t.wasBegun() {
 		err := u.checkAndApply(ctx, t, u.decideTogether)
 		if !errors.Is(err, errTooLarge) {
 			return u.reopen(ctx, t, err)
