@@ -338,7 +338,9 @@ cache {
 #   # One block for each issuer. Its keys and subjects are valid only for that issuer.
 #   # One block may have no issuer, and gets the tokens that name no other block's.
 #   jwt {
-#     # Required claims. Default: not checked.
+#     # Required claims. Default: not checked. With issuer, every key of the block is a
+#     # provider's. Its tokens need audience, and have only the rights of the subject blocks
+#     # and of the claims named below, so one of those is required.
 #     issuer   = "https://login.example.com"
 #     audience = "pairdb"
 #
@@ -358,17 +360,14 @@ cache {
 #       algorithm = "EdDSA"
 #       file      = "/etc/pairdb/jwt-2026-01.pem"
 #     }
-#     # With issuer, these keys count as a provider's, and follow the rules of jwks_url.
 #     jwks_file = "/etc/pairdb/jwks.json"
 #
 #     # The key set of an identity provider; needs issuer and audience. It is fetched every
 #     # 30s, and for an unknown key. The last good set is kept in data_dir. jwks_ca_file
-#     # replaces the system's authorities, and $HTTPS_PROXY is then not used. These keys
-#     # give only what the subject blocks and the claims named below say, so one of
-#     # those is required.
+#     # replaces the system's authorities, and $HTTPS_PROXY is then not used.
 #     # A set has up to 1 MiB. Keys are skipped unless they are RSA of at least 2048 bits,
 #     # P-256, P-384, P-521 or Ed25519, with the use sig, jwt-svid or none. A key block can
-#     # stand beside it: its tokens may omit iss and aud, and then have the default claims.
+#     # stand beside it: its tokens without iss and aud are your own, with the default claims.
 #     # It wins over a provider's key with the same ID.
 #     jwks_url     = "https://login.example.com/keys"
 #     jwks_ca_file = "/etc/pairdb/login-ca.pem"
@@ -382,7 +381,7 @@ cache {
 #
 #     # The claims with the caller's tenants, roles and grants. Each is a list of strings;
 #     # the first two may be one string. The tenant "*" stands for all tenants.
-#     # Default: these names for your own keys. For a provider's, a claim is ignored
+#     # Default: these names in a block without issuer. With one, a claim is ignored
 #     # unless it is named here.
 #     # The claim node_id is always obeyed, because it only takes rights away. Unknown roles
 #     # are ignored.

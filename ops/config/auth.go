@@ -55,8 +55,8 @@ func decodeIssuer(b *block) Issuer {
 	switch {
 	case i.JWKSURL != "":
 		checkProvider(b, &i, "jwks_url")
-	case i.JWKSFile != "" && i.Issuer != "":
-		checkProvider(b, &i, "a provider's jwks_file")
+	case i.Issuer != "":
+		checkProvider(b, &i, "an issuer")
 	}
 	if i.JWKSCAFile != "" && b.attr("jwks_url") == nil {
 		b.report(b.at, "Missing jwks_url", "jwks_ca_file has no effect without jwks_url.")
@@ -64,17 +64,17 @@ func decodeIssuer(b *block) Issuer {
 	return i
 }
 
-// checkProvider reports what a block lacks whose setting, which keys names, has the keys of an identity provider.
-func checkProvider(b *block, i *Issuer, keys string) {
+// checkProvider reports what a block lacks that is an identity provider's because of a setting.
+func checkProvider(b *block, i *Issuer, setting string) {
 	if i.Issuer == "" || i.Audience == "" {
 		b.report(b.at, "Missing issuer or audience",
-			"A block with "+keys+" needs issuer and audience, "+
+			"A block with "+setting+" needs issuer and audience, "+
 				"because the provider also signs tokens for other services.")
 	}
 	if len(i.Subjects) == 0 && i.Claims == (auth.ClaimNames{}) {
 		b.report(b.at, "Missing subject or claim",
-			"The tokens of "+keys+` would permit nothing. Add a block subject "SUB" { ... }, `+
-				"or name the claims that you trust in tenant_claim, roles_claim or grants_claim.")
+			"A block with "+setting+` is a provider's, so its tokens would permit nothing. Add a block subject "SUB" `+
+				"{ ... }, or name the claims that you trust in tenant_claim, roles_claim or grants_claim.")
 	}
 }
 

@@ -26,6 +26,7 @@ func TestEachClaimIsEnabledAloneAndInItsOwnBlock(t *testing.T) {
 
 func TestMistakesWithAnIdentityProvider(t *testing.T) {
 	const url, file = "jwks_url = \"https://a/keys\"\n", "jwks_file = \"k\"\n"
+	const key = "key \"k\" {\nalgorithm = \"EdDSA\"\nfile = \"k\"\n}\n"
 	const monitor = "subject \"a\" { roles = [\"monitor\"] }\n"
 	for _, c := range []struct{ text, want string }{
 		{url + `issuer = "a"`, "needs issuer and audience"},
@@ -40,6 +41,8 @@ func TestMistakesWithAnIdentityProvider(t *testing.T) {
 		{provider, "Missing subject or claim"},
 		{file + monitor + `issuer = "a"`, "needs issuer and audience"},
 		{file + "issuer = \"a\"\naudience = \"a\"", "Missing subject or claim"},
+		{key + "issuer = \"a\"\naudience = \"a\"", "Missing subject or claim"},
+		{key + monitor + `issuer = "a"`, "needs issuer and audience"},
 		{provider + file, "Missing subject or claim"},
 		{provider + monitor + nextBlock + provider + monitor, "Duplicate issuer"},
 		{file + nextBlock + file, "Duplicate issuer"},

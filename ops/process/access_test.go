@@ -474,7 +474,10 @@ func TestAccessMatrix(t *testing.T) {
 			CA:    writePEM(t, at("ca.pem"), "CERTIFICATE", trusted.cert.Raw),
 			Names: []string{"app"},
 		}},
-		Auth: []config.Issuer{{Options: auth.Options{Issuer: issuer, Audience: audience, Keys: jwtKeys}}},
+		Auth: []config.Issuer{{Options: auth.Options{
+			Issuer: issuer, Audience: audience, Keys: jwtKeys,
+			Claims: auth.ClaimNames{Tenant: "tenant_id", Roles: "roles", Grants: auth.GrantsClaim},
+		}}},
 	}, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ func TestAuthorizeAdmin(t *testing.T) {
 		t.Fatal(err)
 	}
 	g, err := openGuard(&config.Config{Auth: []config.Issuer{{Options: auth.Options{
-		Issuer: issuer, Audience: audience,
+		Issuer: issuer, Audience: audience, Claims: auth.ClaimNames{Tenant: "tenant_id", Roles: "roles"},
 		Keys: []auth.Key{
 			{ID: "now", Algorithm: "ES256", File: writePEM(t, filepath.Join(dir, "now.pem"), "PUBLIC KEY", der)},
 		},

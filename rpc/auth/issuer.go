@@ -16,9 +16,8 @@ type Options struct {
 	Keys             []Key
 	JWKSFile         string
 
-	// Claims names the claims that give rights. With a provider's key, a claim without a name is ignored.
-	// A key is a provider's if it is published, or in the JWKSFile of an Issuer. With other keys, the claim has its
-	// default name.
+	// Claims names the claims that give rights. An Issuer is a provider, wherever its keys come from, and a claim
+	// without a name is then ignored. Without an Issuer, the claim has its default name.
 	Claims ClaimNames
 	// Subjects gives rights, by the claim sub, to tokens whose Claims have no tenants, no grants and none of Roles.
 	Subjects map[string]Rights
@@ -74,14 +73,14 @@ func (r *issuerRules) accept(claims jwt.MapClaims, k verificationKey) (*Principa
 	p := &Principal{Issuer: r.Issuer, KeyID: k.id, basis: basis{issuer: r}}
 	validator := r.addressed
 	switch {
-	case k.source == fromProvider, k.source == fromSetFile && r.Issuer != "":
-		// A provider also signs the claims of other applications, which may have their own role "admin".
-		p.basis.names = r.Claims
 	case k.source == fromKeyFile && r.Refresh != nil && claims["iss"] == nil && claims["aud"] == nil:
 		// The options describe a provider, but this token is of the kind that "coordinator token" signs.
 		p.Issuer = ""
 		p.basis.names = ClaimNames{}.withDefaults()
 		validator = r.timely
+	case r.Issuer != "":
+		// A provider also signs the claims of other applications, which may have their own role "admin".
+		p.basis.names = r.Claims
 	default:
 		p.basis.names = r.Claims.withDefaults()
 	}

@@ -101,16 +101,19 @@ func TestLocalKeysBesideAProviderKeepTheirDefaults(t *testing.T) {
 		t.Errorf("a token without an issuer has the roles %v, and the issuer %q", own.roles, own.Issuer)
 	}
 	issued := expect(t, v, signedWith(t, "EdDSA", "roles", "admin"), nil)
-	if issued.Has(AdminRole) || !issued.May("acme") {
+	if issued.Has(AdminRole) || issued.May("acme") {
 		t.Errorf("a token of the issuer has %+v", issued.Rights)
 	}
 }
 
-func TestKeySetFileOfAnIssuerGivesOnlyNamedClaims(t *testing.T) {
-	o := Options{Issuer: issuer, JWKSFile: writeSet(t, webKey("ES256")), Claims: ClaimNames{Roles: "ours"}}
-	token := signedWith(t, "ES256", "roles", "admin", "ours", StorageRole)
-	if p := expect(t, trusting(t, o), token, nil); p.Has(AdminRole) || p.May("acme") || !p.Has(StorageRole) {
-		t.Errorf("the token has %+v", p.Rights)
+func TestEveryKeyOfAnIssuerGivesOnlyNamedClaims(t *testing.T) {
+	for _, o := range []Options{{JWKSFile: writeSet(t, webKey("ES256"))}, {Keys: keyFile(t, "ES256")}} {
+		o.Issuer = issuer
+		o.Claims.Roles = "ours"
+		token := signedWith(t, "ES256", "roles", "admin", "ours", StorageRole)
+		if p := expect(t, trusting(t, o), token, nil); p.Has(AdminRole) || p.May("acme") || !p.Has(StorageRole) {
+			t.Errorf("the token has %+v", p.Rights)
+		}
 	}
 }
 
@@ -177,16 +180,17 @@ func TestRightsEndWhenOnlyTheProviderStillHasTheKey(t *testing.T) {
 	o.Keys = keyFile(t, "EdDSA")
 	o.JWKSFile = writeSet(t, webKey("EdDSA"))
 	v := trusting(t, o)
-	token := signedWith(t, "EdDSA", "roles", "admin")
+	token := signedWith(t, "EdDSA", "iss", nil, "aud", nil, "roles", "admin")
 	admin := expect(t, v, token, nil)
 	publish(t, v, issuer, webKey("EdDSA"))
 	must.Succeed(t, v.StillValid(admin, token))
 
 	writeKey(t, o.Keys[0].File, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	must.Succeed(t, v.Reload())
-	if v.StillValid(admin, token) == nil || expect(t, v, token, nil).Has(AdminRole) {
+	if v.StillValid(admin, token) == nil {
 		t.Error("the token still has its role")
 	}
+	expect(t, v, token, ErrClaims)
 }
 
 func TestABrokenFileDoesNotKeepTheKeyOfAnotherIssuer(t *testing.T) {

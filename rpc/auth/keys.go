@@ -58,7 +58,7 @@ type keySet struct {
 
 func newKeySet() *keySet { return &keySet{keys: map[string][]verificationKey{}} }
 
-// keySource says where a key comes from, which decides how far the claims of its tokens are trusted.
+// keySource says where a key comes from.
 type keySource uint8
 
 const (

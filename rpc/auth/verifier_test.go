@@ -73,7 +73,7 @@ func writeKey(t testing.TB, path string, key any) {
 // verifier returns a verifier with one key for each algorithm, which has its name.
 func verifier(t testing.TB, now func() time.Time) *Verifier {
 	t.Helper()
-	o := Options{Issuer: issuer, Audience: audience, Leeway: leeway}
+	o := Options{Issuer: issuer, Audience: audience, Leeway: leeway, Claims: ClaimNames{}.withDefaults()}
 	dir := t.TempDir()
 	for algorithm, key := range signers {
 		file := filepath.Join(dir, algorithm)
