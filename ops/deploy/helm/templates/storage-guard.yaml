@@ -25,7 +25,8 @@ lookup finds nothing, rollbacks, and a pod that fails later. It would come too l
 {{- range dig "status" "conditions" list $pod }}
 {{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True")) }}
 {{- end }}
-{{- if and $isReady (not (dig "metadata" "deletionTimestamp" "" $pod)) }}
+{{- $isRunning := eq (dig "status" "phase" "" $pod) "Running" }}
+{{- if and $isReady $isRunning (not (dig "metadata" "deletionTimestamp" "" $pod)) }}
 {{- $ready = append $ready $podName }}
 {{- else if lt (add1 .) $staying }}{{/* The update begins with the last pod, and waits for it. */}}
 {{- $unready = append $unready $podName }}
@@ -53,10 +54,12 @@ spec:
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE]}
   variables:
+    # The pod of a removed machine has failed, but keeps its condition Ready. It starts again only once it is deleted.
     {{- range $variable, $pod := dict "deletedIsReady" "oldObject" "otherIsReady" "params" }}
     - name: {{ $variable }}
       expression: >-
         !has({{ $pod }}.metadata.deletionTimestamp) && has({{ $pod }}.status.conditions) &&
+        has({{ $pod }}.status.phase) && {{ $pod }}.status.phase == 'Running' &&
         {{ $pod }}.status.conditions.exists(c, c.type == 'Ready' && c.status == 'True')
     {{- end }}
   validations:

@@ -43,8 +43,8 @@ func (n *namespace) awaitHeldUpBy(unready, kept string) {
 
 func isNext(pod corev1.Pod) bool { return strings.HasSuffix(pod.Spec.Containers[0].Image, ":next") }
 
-func testPolicyKeepsReadyPods(n *namespace) {
-	n.installWithUnreadyPod(combined)
+// awaitPolicy waits until the policy protects the second pod.
+func (n *namespace) awaitPolicy() {
 	eventually(n.t, func() error { // The API server loads new policies once a second.
 		err := n.call(http.MethodDelete, n.path("pods/db-storage-1?dryRun=All"), "", nil)
 		if err == nil || !strings.Contains(err.Error(), "storage.guard=none") {
@@ -52,6 +52,11 @@ func testPolicyKeepsReadyPods(n *namespace) {
 		}
 		return nil
 	})
+}
+
+func testPolicyKeepsReadyPods(n *namespace) {
+	n.installWithUnreadyPod(combined)
+	n.awaitPolicy()
 
 	// The update stops for a pod that it has not reached yet, and goes on by itself.
 	n.setReadiness(0, corev1.ConditionTrue)
@@ -67,6 +72,21 @@ func testPolicyKeepsReadyPods(n *namespace) {
 	// For a repair, the next update stops a ready pod although the new one is not ready.
 	must.Succeed(n.t, n.upgrade("db", combined, "--set=storage.guard=none"))
 	n.pods("db", "storage", 1, isNext)
+}
+
+func testPolicyLetsAFailedPodGo(n *namespace) {
+	n.installWithUnreadyPod(combined)
+	n.awaitPolicy()
+	failed := fetch[corev1.Pod](n, "pods/db-storage-1").UID
+	n.patch(n.path("pods/db-storage-1/status"), `{"status": {"phase": "Failed"}}`)
+	eventually(n.t, func() error {
+		for _, pod := range fetch[corev1.PodList](n, "pods").Items {
+			if pod.Name == "db-storage-1" && pod.UID != failed {
+				return nil
+			}
+		}
+		return errors.New("the failed pod was not replaced")
+	})
 }
 
 func testHelmKeepsReadyPods(n *namespace) {

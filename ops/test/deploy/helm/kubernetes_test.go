@@ -25,6 +25,7 @@ func TestOnKubernetes(t *testing.T) {
 		"records":        testIdempotencyStoreStays,
 		"combined":       testCombined,
 		"guard-policy":   testPolicyKeepsReadyPods,
+		"guard-failed":   testPolicyLetsAFailedPodGo,
 		"guard-helm":     testHelmKeepsReadyPods,
 		"kubectl-scale":  testUpgradeAfterKubectlScale,
 		"drain-separate": func(n *namespace) { testDrain(n, separate) },
