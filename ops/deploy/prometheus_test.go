@@ -58,6 +58,7 @@ func pages(t *testing.T) string {
 	s.Quotas(func(int) []metrics.Quota { return []metrics.Quota{{Allowances: []metrics.Allowance{{}}}} })
 	s.Spans("coordinator", func() tracing.Stats { return tracing.Stats{} })
 	addProcessMetrics(t, &s.Page)
+	s.Restricted(nil)
 	files := func() map[string]auth.Term { return map[string]auth.Term{"ca.pem": {}} }
 	s.Certificates("coordinator", files)
 	s.PresentedTokens(func() []auth.Expiry { return []auth.Expiry{{}} })

@@ -534,6 +534,15 @@ groups:
           runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#storagecompactionbehind
   - name: pairdb-tenants
     rules:
+      - alert: TenantSeriesHidden
+        expr: coordinator_tenant_series_hidden == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus gets no series of tenants from {{ $labels.instance }}"
+          description: "Its token is missing, has ended, or lacks the role monitor. The alerts on tenants and on clients' tokens cannot fire."
+          runbook_url: https://github.com/pairdb/coordinator/blob/main/ops/docs/operations/alerts.md#tenantserieshidden
       - alert: TenantQuotaFilling
         expr: max by (tenant) (coordinator_tenant_stored_bytes / coordinator_tenant_stored_bytes_limit) > 0.8
         for: 5m

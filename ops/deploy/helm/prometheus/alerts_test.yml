@@ -1074,6 +1074,24 @@ tests:
       - expr: count(count by (alertname) (ALERTS{alertname="TenantQuotaFilling", alertstate="firing"}))
         eval_time: 7m
         exp_samples: []
+  - name: TenantSeriesHidden fires
+    interval: 1m
+    input_series:
+      - series: 'coordinator_tenant_series_hidden{instance="c1:9090", job="coordinator"}'
+        values: '1x12'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="TenantSeriesHidden", alertstate="firing"}))
+        eval_time: 11m
+        exp_samples: [{value: 1}]
+  - name: TenantSeriesHidden is quiet
+    interval: 1m
+    input_series:
+      - series: 'coordinator_tenant_series_hidden{instance="c1:9090", job="coordinator"}'
+        values: '1x5 0x6'
+    promql_expr_test:
+      - expr: count(count by (alertname) (ALERTS{alertname="TenantSeriesHidden", alertstate="firing"}))
+        eval_time: 11m
+        exp_samples: []
   - name: TenantAllowanceFilling fires
     interval: 1m
     input_series:

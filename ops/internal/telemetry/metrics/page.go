@@ -73,6 +73,15 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, _ *http.Request) { p.serve(w, fa
 // Restricted returns a handler that serves the series which name a tenant only if seesTenants accepts the request.
 // Any other request still gets the rest, so that an expired token does not silence the alerts on the cluster.
 func (p *Page) Restricted(seesTenants func(*http.Request) bool) http.Handler {
+	p.Collect(func(w *Writer) {
+		hidden := 0.0
+		if w.hidesTenants {
+			hidden = 1
+		}
+		w.Gauge("coordinator_tenant_series_hidden",
+			"1 if this scrape lacks the series of tenants, because it has no valid token with the role monitor.",
+			hidden)
+	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.serve(w, !seesTenants(r)) })
 }
 

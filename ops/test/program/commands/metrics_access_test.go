@@ -39,6 +39,9 @@ func TestOnlyMonitorsSeeTenantsInMetrics(t *testing.T) {
 		if strings.Contains(page, `tenant="default"`) != caller.seesTenants {
 			t.Errorf("%s sees the tenant: %t", who, !caller.seesTenants)
 		}
+		if strings.Contains(page, "\ncoordinator_tenant_series_hidden 1") == caller.seesTenants {
+			t.Errorf("%s is told of hidden series: %t", who, caller.seesTenants)
+		}
 		if strings.Contains(page, "visits:ada") || !strings.Contains(page, "\ncoordinator_ready 1") {
 			t.Errorf("%s sees a key, or misses the open series", who)
 		}
