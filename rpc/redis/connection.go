@@ -297,7 +297,7 @@ func (c *connection) parse(cmd *command.Command, args [][]byte, overhead int) (t
 		return reject(errNoTenant), false
 	case c.transaction.flushes && len(t.Steps) > 0:
 		return reject(errAfterFlush), false
-	case c.transaction.lists && len(t.Steps) > 0:
+	case c.transaction.lists && len(t.Steps) > 0 && !cmd.Is(command.ReadOnly): // The listing would see the write.
 		return reject(errAfterListing), false
 	case t.Memory > limit.Large && !c.memory.HasRoom(t.Memory):
 		return c.rejectForMemory(cmd), false

@@ -12,7 +12,7 @@ var (
 	errAfterFlush = check.Invalid(
 		"FLUSHDB and FLUSHALL run after their MULTI block, want no command on keys behind them")
 	errAfterListing = check.Invalid(
-		"KEYS, SCAN, DBSIZE and RANDOMKEY run after their MULTI block, want no command on keys behind them")
+		"KEYS, SCAN, DBSIZE and RANDOMKEY run after their MULTI block, want no write behind them")
 )
 
 // rejection returns the reply to a failed command. The error code never makes a client retry, because a client

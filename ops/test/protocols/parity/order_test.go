@@ -157,12 +157,15 @@ func TestLevelOneNeedsNoMajority(t *testing.T) {
 	})
 }
 
-func TestNoCommandOnKeysFollowsAListingInABlock(t *testing.T) {
+func TestOnlyReadsFollowAListingInABlock(t *testing.T) {
 	withRedis(t, settings{}, func(_ *site, c *redisClient) {
 		c.expect("SET k v -> OK")
 		for _, listing := range []string{"KEYS *", "SCAN 0", "DBSIZE", "RANDOMKEY"} {
 			c.expect("MULTI -> OK", listing+" -> QUEUED", "DEL k -> ERR invalid request: KEYS", "EXEC -> EXECABORT")
 		}
+		c.expect("MULTI -> OK", "DBSIZE -> QUEUED", "GET k -> QUEUED", "MGET k k -> QUEUED", "EXEC -> [1 v [v v]]")
+		c.expect("MULTI -> OK", "DBSIZE -> QUEUED", "GETDEL k -> ERR invalid request: KEYS", "EXEC -> EXECABORT")
+		c.expect("MULTI -> OK", "FLUSHDB -> QUEUED", "GET k -> ERR invalid request: FLUSHDB", "EXEC -> EXECABORT")
 		c.expect("MULTI -> OK", "SET l v -> QUEUED", "DBSIZE -> QUEUED", "PING -> QUEUED", "EXEC -> [OK 2 PONG]")
 	})
 }

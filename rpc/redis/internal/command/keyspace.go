@@ -35,12 +35,12 @@ type Keyspace interface {
 
 func keyspaceCommands() []Command {
 	const (
-		last     = "In a `MULTI` block it runs after the other commands, so no command on keys may follow it."
-		listing  = "It is no snapshot. " + last
+		last     = "In a `MULTI` block it runs after the other commands, so no "
+		listing  = "It is no snapshot. " + last + "write may follow it."
 		walking  = listing + " It reads all keys, and fails after 2 minutes."
 		scripted = " A script that calls it cannot create keys or be part of a block."
 		flushing = "It deletes the tenant's keys one by one, also with `ASYNC`, and fails after 2 minutes; " +
-			"repeat it then. " + last
+			"repeat it then. " + last + "command on keys may follow it."
 	)
 	return []Command{
 		New("scan", -2, ReadOnly, parseScan).
