@@ -1,12 +1,14 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -37,7 +40,7 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 	}
 	config, err := pgxpool.ParseConfig(address)
 	if err != nil {
-		return nil, errAddress
+		return nil, cmp.Or(checkFiles(Parameters(address)), errAddress)
 	}
 	// In these two modes, the driver guesses the types of parameters instead of asking the server. The mode that
 	// replaces them also works without named prepared statements.
@@ -45,7 +48,9 @@ func parseAddress(address string) (*pgxpool.Config, error) {
 	if *mode == pgx.QueryExecModeExec || *mode == pgx.QueryExecModeSimpleProtocol {
 		*mode = pgx.QueryExecModeCacheDescribe
 	}
-	keepCertificate(config.ConnConfig)
+	if err := keepCertificate(config.ConnConfig); err != nil {
+		return nil, err
+	}
 	return config, nil
 }
 
@@ -56,7 +61,9 @@ type settings struct {
 	lock      time.Duration
 	idle      time.Duration // idle is how long a connection may be idle inside a transaction.
 
+	password     secret.Value
 	passwordFile string
+	lastValid    *atomic.Pointer[pgconn.Config] // lastValid is the address with the last files that were valid.
 
 	later []sqlstore.Migration // later has additional schema migrations, for tests.
 }

@@ -11,9 +11,13 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pairdb/coordinator/backends/internal/sqlstore"
+	"github.com/pairdb/coordinator/backends/secret"
 	"github.com/pairdb/coordinator/coord"
 )
 
@@ -25,7 +29,9 @@ type Options struct {
 	URL string
 	// Address is the HOST:PORT on which this process listens, or empty (see Store.AcquireIdentity).
 	Address string
-	// PasswordFile names a file that is read for each new connection, and replaces the password of URL.
+	// Password, unless empty, replaces the password of URL.
+	Password secret.Value
+	// PasswordFile names a file that is read for each new connection, and replaces both.
 	PasswordFile string
 
 	MaxConnections  int           // MaxConnections bounds the pool. The default is 10.
@@ -83,7 +89,8 @@ func (o *Options) complete() error {
 func (o *Options) settings() settings {
 	return settings{
 		connect: o.ConnectTimeout, statement: o.StatementTimeout,
-		lock: o.LockTimeout, idle: o.ConnectTimeout + o.StatementTimeout, later: o.later, passwordFile: o.PasswordFile,
+		lock: o.LockTimeout, idle: o.ConnectTimeout + o.StatementTimeout, later: o.later,
+		password: o.Password, passwordFile: o.PasswordFile, lastValid: new(atomic.Pointer[pgconn.Config]),
 	}
 }
 

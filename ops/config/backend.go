@@ -37,54 +37,35 @@ type postgresAddress struct {
 	tls      *certs.Files // tls is the tls block of the configuration file, and ignores TLS parameters in url.
 }
 
-// complete returns the Postgres URL with the overriding fields applied, and with the parameters for TLS.
+// complete returns the Postgres URL without the field password. The text of url stays as it is, and the overriding
+// fields and the files for TLS follow it as parameters.
 func (a postgresAddress) complete() (secret.Value, error) {
-	plain, err := a.plain()
-	if err != nil {
-		return plain, err
+	address := a.fromParts()
+	if !a.url.Empty() {
+		address = a.url.Reveal()
+		if a.host != "" && a.port == 0 && hasSeveralPorts(address) {
+			return secret.Value{}, errors.New("it has several servers, so DATABASE_HOST needs DATABASE_PORT")
+		}
+		address = postgres.WithParameter(address, "host", a.host)
+		if a.port != 0 {
+			address = postgres.WithParameter(address, "port", strconv.Itoa(a.port))
+		}
+		address = postgres.WithParameter(address, "dbname", a.database)
+		address = postgres.WithParameter(address, "user", a.user)
 	}
-	return withTLS(plain, a.tls)
+	address, err := withTLS(address, a.tls)
+	return secret.New(address), err
 }
 
-func (a postgresAddress) plain() (secret.Value, error) {
-	u := &url.URL{Scheme: "postgres"}
-	if !a.url.Empty() {
-		if a.host == "" && a.port == 0 && a.database == "" && a.user == "" && a.password.Empty() {
-			return a.url, nil
-		}
-		parsed, err := url.Parse(a.url.Reveal())
-		if err != nil { // The parser's error would quote the URL with the password.
-			return secret.Value{}, errors.New(
-				"metadata.url cannot be parsed; use host, port, database, user and password instead")
-		}
-		u = parsed
-		a.host = cmp.Or(a.host, u.Hostname())
-		port, _ := strconv.Atoi(u.Port()) // A URL without a port yields 0.
-		a.port = cmp.Or(a.port, port, postgresPort)
-		a.user = cmp.Or(a.user, u.User.Username())
-		if password, ok := u.User.Password(); ok && a.password.Empty() {
-			a.password = secret.New(password)
-		}
-	}
+// fromParts returns the URL of an address that has none.
+func (a postgresAddress) fromParts() string {
+	u := url.URL{Scheme: "postgres", User: url.User(a.user), Path: "/" + a.database}
+	port := strconv.Itoa(a.port)
 	if strings.HasPrefix(a.host, "/") { // The host is the directory of a Unix socket.
-		q := u.Query()
-		q.Set("host", a.host)
-		q.Set("port", strconv.Itoa(a.port))
-		u.Host = ""
-		u.RawQuery = q.Encode()
-	} else {
-		u.Host = net.JoinHostPort(a.host, strconv.Itoa(a.port))
+		return postgres.WithParameter(postgres.WithParameter(u.String(), "host", a.host), "port", port)
 	}
-	switch {
-	case !a.password.Empty():
-		u.User = url.UserPassword(a.user, a.password.Reveal())
-	case a.user != "":
-		u.User = url.User(a.user)
-	}
-	if a.database != "" {
-		u.Path = "/" + a.database
-	}
-	return secret.New(u.String()), nil
+	u.Host = net.JoinHostPort(a.host, port)
+	return u.String()
 }
 
 // backend decodes a block whose label selects one of the known stores.

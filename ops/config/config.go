@@ -93,7 +93,7 @@ func (i *Idempotency) Blocks() map[string]*Idempotency {
 // Postgres is a PostgreSQL database. The URL is kept outside the field Pool,
 // so that printing a Config shows no password.
 type Postgres struct {
-	// URL is complete: postgres://USER:PASSWORD@HOST:PORT/DATABASE?PARAMETERS, including the parameters for TLS.
+	// URL is complete, with the parameters for TLS. A password that was given beside it is in Pool.
 	URL  secret.Value
 	Pool postgres.Options
 }

@@ -385,7 +385,7 @@ metadata "postgres" {
 idempotency "cluster" {}
 `)
 	const parameters = "?sslcert=%2Fc.pem&sslkey=%2Fk.pem&sslmode=verify-full&sslrootcert=%2Fca.pem"
-	const want = "postgres://coordinator:s3cret@db:5432/pairdb_metadata" + parameters
+	const want = "postgres://coordinator@db:5432/pairdb_metadata" + parameters
 	if got := c.Metadata.Postgres.URL.Reveal(); got != want {
 		t.Errorf("url is %s, want %s", got, want)
 	}
@@ -443,12 +443,16 @@ func TestEnvironmentOverridesStores(t *testing.T) {
 	env := environment("DATABASE_HOST", "db", "DATABASE_PORT", "5433", "DATABASE_NAME", "n", "DATABASE_USER", "u",
 		"DATABASE_PASSWORD", "p@ss/word", "REDIS_HOST", "cache", "REDIS_PORT", "6380", "REDIS_PASSWORD", "r")
 	tests := []struct{ name, metadata, env, want string }{
-		{"parts", `host = "h"`, "all", "postgres://u:p%40ss%2Fword@db:5433/n"},
+		{"parts", `host = "h"`, "all", "postgres://u@db:5433/n"},
 		{
 			"url", `url = "postgres://a:b@h:1/d?sslmode=require"`, "all",
-			"postgres://u:p%40ss%2Fword@db:5433/n?sslmode=require",
+			"postgres://a:b@h:1/d?sslmode=require&host=db&port=5433&dbname=n&user=u",
 		},
-		{"url, password alone", `url = "postgres://a@h:1/d"`, "password", "postgres://a:s@h:1/d"},
+		{"url, password alone", `url = "postgres://a@h1:1,h2:2/d"`, "password", "postgres://a@h1:1,h2:2/d"},
+		{
+			"url and tls", `url = "postgres://h/d?options=-c%20a%3Db+c"` + "\n" + `tls { ca_file = "/my ca+1" }`, "",
+			"postgres://h/d?options=-c%20a%3Db+c&sslmode=verify-full&sslrootcert=%2Fmy%20ca%2B1",
+		},
 		{"url, no environment", `url = "postgres://a:b@h1:1,h2:2/d"`, "", "postgres://a:b@h1:1,h2:2/d"},
 		{
 			"unix socket", `host = "/run/postgresql"`, "",
@@ -467,6 +471,10 @@ func TestEnvironmentOverridesStores(t *testing.T) {
 			c := mustParse(t, src, "metadata \"postgres\" {\n"+test.metadata+"\n}\nidempotency \"redis\" {}\n")
 			if got := c.Metadata.Postgres.URL.Reveal(); got != test.want {
 				t.Errorf("url = %s, want %s", got, test.want)
+			}
+			want := map[string]string{"all": "p@ss/word", "password": "s"}[test.env]
+			if got := c.Metadata.Postgres.Options().Password.Reveal(); got != want {
+				t.Errorf("password = %s, want %s", got, want)
 			}
 			if test.env == "all" {
 				if r := c.Idempotency.Redis; r.Addresses[0] != "cache:6380" || r.Password.Reveal() != "r" {

@@ -145,6 +145,7 @@ func (d *decoder) finish(c *Config, address postgresAddress) {
 			d.reportSetting("environment DATABASE_*", "Cannot override the url", err.Error()+".")
 		}
 		c.Metadata.Postgres.URL = url
+		c.Metadata.Postgres.Pool.Password = address.password
 	}
 	for _, store := range c.Idempotency.Blocks() {
 		c.Gate.RecordsCount = c.Gate.RecordsCount || store.Cluster

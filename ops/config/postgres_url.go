@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 )
 
@@ -24,12 +26,7 @@ func CheckPostgresURL(s string) error {
 		return errors.New(form)
 	}
 
-	authority := rest
-	if end := strings.IndexAny(rest, "/?#"); end >= 0 {
-		authority = rest[:end]
-	}
-	servers := authority[strings.LastIndexByte(authority, '@')+1:]
-	for server := range strings.SplitSeq(servers, ",") {
+	for server := range strings.SplitSeq(postgresServers(s), ",") {
 		host := server
 		if colon := strings.LastIndexByte(server, ':'); colon > strings.LastIndexByte(server, ']') {
 			host = server[:colon]
@@ -44,6 +41,20 @@ func CheckPostgresURL(s string) error {
 
 	_, query, _ := strings.Cut(rest, "?")
 	return checkPostgresParameters(query)
+}
+
+// postgresServers returns the part of a URL that has the hosts and their ports.
+func postgresServers(address string) string {
+	_, authority, _ := strings.Cut(address, "://")
+	if end := strings.IndexAny(authority, "/?#"); end >= 0 {
+		authority = authority[:end]
+	}
+	return authority[strings.LastIndexByte(authority, '@')+1:]
+}
+
+// hasSeveralPorts reports whether the driver finds a list of ports in a URL, which a single host would not match.
+func hasSeveralPorts(address string) bool {
+	return strings.Contains(cmp.Or(postgres.Parameters(address)["port"], postgresServers(address)), ",")
 }
 
 // isPostgresHost reports whether the host of a URL is empty, a name, an address, or the directory of a Unix socket.

@@ -185,6 +185,10 @@ func TestPostgresOverTLS(t *testing.T) {
 		t.Errorf("connections that were open: %v", err)
 	}
 	reconnect("after")
+	if err := os.WriteFile(good.key, []byte("half of a key"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	reconnect("with-the-last-valid-files")
 	old := files.write("old-", trusted, postgrestest.User)
 	if s, err := postgres.Open(within(t), postgres.Options{URL: url(plain, old.block())}); err == nil {
 		s.Close()

@@ -33,15 +33,16 @@ type Cluster struct {
 
 // Check returns the first mistake in the description. The error quotes neither the URL nor the password.
 func (c Cluster) Check() error {
-	u, err := url.Parse(c.Postgres)
-	if err != nil || u.Opaque != "" || (u.Scheme != "postgres" && u.Scheme != "postgresql") {
+	scheme, rest, _ := strings.Cut(c.Postgres, "://")
+	if scheme != "postgres" && scheme != "postgresql" {
 		return errors.New("-postgres must have the form postgres://USER@HOST:PORT/DATABASE, without a password")
 	}
-	_, hasPassword := u.User.Password()
-	// A password such as 12/ab is parsed as a port and a path.
-	misparsed := strings.Contains(u.RequestURI()+u.Fragment, "@")
+	// All up to the last @ counts as the user, because a password such as 12/ab looks like a port and a path.
+	user := rest[:max(strings.LastIndexByte(rest, '@'), 0)]
+	_, query, _ := strings.Cut(rest, "?")
+	parameters, _ := url.ParseQuery(query) // The other parameters are the driver's to judge.
 	switch {
-	case hasPassword || misparsed || u.Query().Has("password"):
+	case strings.ContainsAny(user, ":/?#") || parameters.Has("password"):
 		return errors.New("-postgres contains a password; remove it there, and set $DATABASE_PASSWORD")
 	case c.Password == "" || strings.ContainsAny(c.Password, "\r\n"):
 		return errors.New("$DATABASE_PASSWORD must hold the password of Postgres, in one line")
