@@ -3,6 +3,7 @@ package entry
 import (
 	"context"
 	"encoding/base64"
+	"math"
 	"slices"
 	"time"
 
@@ -25,6 +26,23 @@ const (
 	pausedHeartbeat = 10 * time.Second
 )
 
+// WatchedValues says which values the messages of a watch have.
+type WatchedValues uint8
+
+const (
+	noValues    WatchedValues = iota
+	SmallValues               // SmallValues omits those that do not fit into a message of gRPC.
+	AllValues                 // AllValues is for a protocol whose messages have no limit.
+)
+
+// ifWanted returns v, or noValues for a client that has asked for none.
+func (v WatchedValues) ifWanted(wanted bool) WatchedValues {
+	if !wanted {
+		return noValues
+	}
+	return v
+}
+
 // Watch passes the state of each changed key to send, until ctx ends, the coordinator begins to shut down, or the
 // client is too slow. With a slow client, Watch may return while send is still running.
 func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*pb.WatchKeysResponse) error) error {
@@ -45,7 +63,7 @@ func (g *Gate) Watch(ctx context.Context, req *pb.WatchKeysRequest, send func(*p
 		}
 
 		pulse := &heartbeat{send: func(u coord.WatchUpdate) error {
-			return g.sendWatchUpdate(ctx, req.TenantId, req.IncludeValues, u, timedSend)
+			return g.sendWatchUpdate(ctx, req.TenantId, SmallValues.ifWanted(req.IncludeValues), u, timedSend)
 		}}
 		watch.KeepAlive = pulse.sendIfDue
 		return g.engine().Watch(streamCtx, meter, watch, pulse.forward)
@@ -104,7 +122,8 @@ func decodeWatchToken(text string) (token []byte, ok bool) {
 
 // sendWatchUpdate charges the tenant for one update of a watch, and sends the update to the client.
 func (g *Gate) sendWatchUpdate(
-	ctx context.Context, tenant string, values bool, u coord.WatchUpdate, send func(*pb.WatchKeysResponse) error,
+	ctx context.Context, tenant string, values WatchedValues, u coord.WatchUpdate,
+	send func(*pb.WatchKeysResponse) error,
 ) error {
 	// The update's values stay in memory during the send, even if the client has not asked for them.
 	account := g.limiter.Account(tenant)
@@ -114,10 +133,10 @@ func (g *Gate) sendWatchUpdate(
 	}
 	account.Hold(heldBytes + u.ReadAhead)
 	defer account.Hold(-heldBytes - u.ReadAhead)
-	g.limiter.Watch(tenant).Spend(coord.Work{Bytes: sizeOf(&u, values) - omittedBytes(&u, values)})
+	g.limiter.Watch(tenant).Spend(coord.Work{Bytes: sizeOf(&u, values != noValues) - omittedBytes(&u, values)})
 
 	// Only the conversion of large collections to JSON has to wait for the tenant's share of the CPU.
-	costly := values && heldBytes > coord.ShortValueBytes && slices.ContainsFunc(u.Keys, isCollection)
+	costly := values != noValues && heldBytes > coord.ShortValueBytes && slices.ContainsFunc(u.Keys, isCollection)
 	if !costly {
 		return send(watchResponse(&u, values))
 	}
@@ -142,19 +161,20 @@ func sizeOf(u *coord.WatchUpdate, values bool) (bytes int) {
 	return bytes
 }
 
-// omittedBytes returns the size of the strings that are too large for any message, if the client wants values. The
+// omittedBytes returns the size of the strings that are too large for any message with SmallValues. The
 // client reads them by itself, and the tenant pays for their delivery then.
-func omittedBytes(u *coord.WatchUpdate, values bool) (bytes int) {
+func omittedBytes(u *coord.WatchUpdate, values WatchedValues) (bytes int) {
 	for i := range u.Keys {
-		if v := &u.Keys[i].Version; values && v.Type == coord.TypeString && len(v.Value) > maxWatchedValue {
+		v := &u.Keys[i].Version
+		if values == SmallValues && v.Type == coord.TypeString && len(v.Value) > maxWatchedValue {
 			bytes += len(v.Value)
 		}
 	}
 	return bytes
 }
 
-// watchResponse converts an update to the message for the client. It omits the values that do not fit the message.
-func watchResponse(u *coord.WatchUpdate, includeValues bool) *pb.WatchKeysResponse {
+// watchResponse converts an update to the message for the client.
+func watchResponse(u *coord.WatchUpdate, values WatchedValues) *pb.WatchKeysResponse {
 	response := &pb.WatchKeysResponse{
 		Changes:     make([]*pb.KeyChange, len(u.Keys)),
 		Resync:      u.Resync,
@@ -181,8 +201,11 @@ func watchResponse(u *coord.WatchUpdate, includeValues bool) *pb.WatchKeysRespon
 
 		change.ExpiresAtMs = Milliseconds(version.Expires)
 		change.Type = TypeName(version.Type)
-		if includeValues {
+		if values != noValues {
 			change.Value, change.ValueOmitted = watchedValue(u, &u.Keys[i], room)
+		}
+		if values == AllValues && change.ValueOmitted {
+			change.Value, change.ValueOmitted = collection.Show(version.Type, version.Value, math.MaxInt)
 		}
 		room -= len(change.Key) + len(change.Value)
 	}

@@ -27,7 +27,12 @@ type TenantEvent struct {
 
 // WatchTenants is like Watch for each tenant that a pattern selects. Each tenant is charged and paused as for a watch
 // of its own. The calls of send do not overlap.
-func (g *Gate) WatchTenants(ctx context.Context, req *pb.WatchTenantsRequest, send func(TenantEvent) error) error {
+//
+// A client cannot make up for an omitted value by a read, because a new tenant may have the id by then. So a protocol
+// asks for AllValues if it can.
+func (g *Gate) WatchTenants(
+	ctx context.Context, req *pb.WatchTenantsRequest, values WatchedValues, send func(TenantEvent) error,
+) error {
 	watch, err := g.Checker.watchTenants(ctx, req)
 	if err != nil {
 		return err
@@ -37,7 +42,7 @@ func (g *Gate) WatchTenants(ctx context.Context, req *pb.WatchTenantsRequest, se
 	return g.Traffic.Stream(ctx, func(streamCtx context.Context, sending func(bool)) error {
 		streamCtx, end := context.WithCancelCause(streamCtx)
 		defer end(nil)
-		s := &tenantStream{gate: g, values: req.IncludeValues, send: send, sending: sending, end: end}
+		s := &tenantStream{gate: g, values: values.ifWanted(req.IncludeValues), send: send, sending: sending, end: end}
 		return g.engine().WatchTenants(streamCtx, meterOf, watch, func(u coord.TenantUpdate) error {
 			return s.forward(streamCtx, u)
 		})
@@ -81,7 +86,7 @@ func (c *Checker) watchTenants(ctx context.Context, req *pb.WatchTenantsRequest)
 // tenantStream passes the concurrent updates of many tenants to one client.
 type tenantStream struct {
 	gate   *Gate
-	values bool
+	values WatchedValues
 	end    context.CancelCauseFunc
 
 	mu      sync.Mutex // mu is held during a call of send.

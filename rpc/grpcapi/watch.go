@@ -16,7 +16,7 @@ func (s *service) WatchKeys(
 func (s *service) WatchTenants(
 	req *coordinatorpb.WatchTenantsRequest, stream grpc.ServerStreamingServer[coordinatorpb.WatchTenantsResponse],
 ) error {
-	return s.gate.WatchTenants(stream.Context(), req, func(e entry.TenantEvent) error {
+	return s.gate.WatchTenants(stream.Context(), req, entry.SmallValues, func(e entry.TenantEvent) error {
 		return stream.Send(&coordinatorpb.WatchTenantsResponse{
 			TenantId: e.Tenant, Update: e.Update, Reset_: e.Reset, TenantDeleted: e.Deleted,
 			Error: operationStatus(e.Failure),

@@ -44,9 +44,8 @@ type tenantUpdate struct {
 func (s *service) watchesOfTenants(api huma.API) {
 	watch := route("watch-tenants", http.MethodPost, "/v1/watch", "Watch keys in many tenants", 0)
 	watch.Description = "Carries a watch for each present and future tenant that the pattern selects, and needs a " +
-		"grant for all tenants. An event without data comes first, and then every 10 s. If you read a value " +
-		"that is marked value_omitted, use it only if it has the version of the change. Otherwise it could belong " +
-		"to a new tenant with the same id."
+		"grant for all tenants. An event without data comes first, and then every 10 s. With include_values, " +
+		"an event has even the largest value."
 	watch.Responses = responses[watchTenantsResponse](api, "text/event-stream")
 	registerRaw[watchTenantsRequest](api, watch, s.watchTenants)
 }
@@ -58,7 +57,7 @@ func (s *service) watchTenants(_ context.Context, in *watchTenantsInput) (*huma.
 		if err != nil {
 			return err
 		}
-		return s.gate.WatchTenants(ctx, req, func(e entry.TenantEvent) error {
+		return s.gate.WatchTenants(ctx, req, entry.AllValues, func(e entry.TenantEvent) error {
 			event, err := encodeTenantEvent(e, in.RequestID)
 			if err != nil {
 				return err

@@ -38,7 +38,7 @@ func (s *scale) watchAllTenants(ctx context.Context, token string, receive func(
 	if token != "" {
 		req.ResumeTokens = map[string]string{cluster.Tenant: token}
 	}
-	return s.gate.WatchTenants(ctx, req, func(event entry.TenantEvent) error {
+	return s.gate.WatchTenants(ctx, req, entry.SmallValues, func(event entry.TenantEvent) error {
 		if event.Update == nil {
 			return nil
 		}

@@ -70,7 +70,6 @@ def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pairdb._stamps._MAX_DELAY_SECONDS", 120)
     monkeypatch.setattr("pairdb._comparison._SLOW_SECONDS", 120)
     monkeypatch.setattr("pairdb._lease._CLEANUP_SECONDS", 120)
-    monkeypatch.setattr("pairdb._watch_tenants._PATIENCE_SECONDS", 120)
 
 
 @pytest.fixture

@@ -1,8 +1,6 @@
-import json
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
-from itertools import count
 from typing import Any
 
 import pytest
@@ -11,8 +9,7 @@ from conftest import Connect, Relay, eventually, failure
 import pairdb
 from pairdb import Client, TenantUpdate
 
-LARGE = bytes(2**21 + 1)  # too large for an event
-HEARTBEAT_CHUNK = b"7\r\ndata:\n\n\r\n"
+LARGE = bytes(2**21 + 1)  # too large for the event of a single tenant's watch
 
 Updates = Iterator[TenantUpdate]
 Watch = Callable[..., Updates]
@@ -79,32 +76,8 @@ def tokens(updates: list[TenantUpdate]) -> dict[str, str]:
     return {update.tenant: update.resume_token for update in updates if update.resume_token}
 
 
-def beside_writes(updates: Updates, writer: Client) -> Updates:
-    """Keep events coming, so that a backlog need not wait for a heartbeat."""
-    for number in count():
-        writer.put("tick", number)
-        yield next(updates)
-
-
-def fail_fetches(relay: Relay, tenant: str) -> None:
-    relay.requests = lambda data: data.replace(f"/tenants/{tenant}/".encode(), b"/tenants/unknown/")
-
-
 def without_route(data: bytes) -> bytes:
     return data.replace(b"POST /v1/watch ", b"POST /v1/unknown ")
-
-
-def put_and_await_event(relay: Relay, db: Client, key: str, value: bytes) -> None:
-    """Write a value, and wait until its event has passed the relay."""
-    received = bytearray()
-
-    def record(data: bytes) -> bytes:
-        received.extend(data)
-        return data
-
-    relay.responses = record
-    version = db.put(key, value).version
-    eventually(lambda: version.encode() in received)
 
 
 def test_listing_begins_with_a_reset_and_keeps_to_the_prefix(watch: Watch, shops: Shops) -> None:
@@ -202,91 +175,31 @@ def test_shard_is_sent(watch: Watch, relay: Relay) -> None:
     assert relay.take(rb'"shards?":\d') == [b'"shard":2', b'"shards":3']
 
 
-def test_large_value_is_fetched(watch: Watch, shops: Shops) -> None:
-    shops.create("a", k=LARGE)
+def test_listing_has_a_large_value_that_keeps_changing(watch: Watch, shops: Shops, relay: Relay) -> None:
+    shop = shops.create("a", k=LARGE)
+
+    def overwrite_before_a_read(data: bytes) -> bytes:
+        if data.startswith(b"GET "):
+            shop.put("k", LARGE)
+        return data
+
+    relay.requests = overwrite_before_a_read
     assert values(listings(watch(), 1)) == {"k": LARGE}
 
 
-def test_fetch_never_shows_a_successors_value(watch: Watch, shops: Shops, relay: Relay) -> None:
+def test_largest_value_is_delivered(watch: Watch, shops: Shops) -> None:
     shop = shops.create("a")
     updates = watch()
     listings(updates, 1)
-    put_and_await_event(relay, shop, "k", LARGE)
-    shops.admin.delete_tenant(shops.id("a"))
-    shops.create("a", k="successor")
-    assert values(until(updates, lambda update: update.tenant_deleted)) == {}
+    largest = bytes(10 << 20)
+    shop.put("k", largest)
+    assert values(until(updates, has("k"))) == {"k": largest}
 
 
-def test_overtaken_large_value_is_left_out(watch: Watch, shops: Shops, relay: Relay) -> None:
-    shop = shops.create("a")
-    updates = watch()
-    listings(updates, 1)
-    for value in [LARGE, b"older", b"newer"]:
-        put_and_await_event(relay, shop, "k", value)
-    assert values(until(updates, has("k"))) == {"k": b"older"}
-
-
-def test_failing_fetch_delays_only_its_tenant(watch: Watch, shops: Shops, relay: Relay) -> None:
-    failing, healthy = shops.create("a"), shops.create("b")
-    updates = watch()
-    listings(updates, 2)
-    fail_fetches(relay, shops.id("a"))
-    failing.put("large", LARGE)
-    notice = until(updates, lambda update: update.error)[-1]
-    assert notice == TenantUpdate(shops.id("a"), error=notice.error)
-
-    put_and_await_event(relay, failing, "later", b"1")
-    healthy.put("other", "2")
-    meanwhile = until(updates, has("other"))
-    assert shops.id("a") not in tokens(meanwhile)
-
-    relay.requests = bytes
-    caught_up = until(beside_writes(updates, healthy), has("later"))
-    assert [key for key in values(caught_up) if key in ("large", "later")] == ["large", "later"]
-
-
-def test_heartbeat_retries_a_fetch(watch: Watch, shops: Shops, relay: Relay, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pairdb._watch_tenants._MAX_PAUSE_SECONDS", 0)
-    shop = shops.create("a")
-    updates = watch()
-    listings(updates, 1)
-    (stream,) = relay.connections
-    fail_fetches(relay, shops.id("a"))
-    shop.put("large", LARGE)
-    until(updates, lambda update: update.error)
-    relay.requests = bytes
-    stream.sendall(HEARTBEAT_CHUNK)
-    assert values(until(updates, has("large"))) == {"large": LARGE}
-
-
-def test_token_does_not_pass_a_failed_fetch(
-    watch: Watch, shops: Shops, relay: Relay, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    failing, healthy = shops.create("a"), shops.create("b")
-    updates = watch()
-    taken = listings(updates, 2)
-    fail_fetches(relay, shops.id("a"))
-    put_and_await_event(relay, failing, "large", LARGE)
-    for key in ["later", "last"]:  # An event's token may lag behind its own changes.
-        put_and_await_event(relay, failing, key, b"1")
-    healthy.put("other", "2")
-    taken += until(updates, has("other"))
-
-    monkeypatch.setattr("pairdb._watch_tenants._MAX_BACKLOG_BYTES", 0)  # The backlog now causes a new connection.
-    until(updates, lambda _: relay.sent.count(b"POST /v1/watch") > 1)
-    resumed = json.loads(relay.take(rb'"resume_tokens":(.*?})')[1])
-    assert resumed[shops.id("a")] == tokens(taken)[shops.id("a")]
-    relay.requests = bytes
-    assert values(until(updates, has("large")))["large"] == LARGE
-
-
-def test_large_values_arrive_at_the_byte_rate(watch: Watch, shops: Shops, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pairdb._watch_tenants._PATIENCE_SECONDS", 0.1)
+def test_large_values_arrive_at_the_byte_rate(watch: Watch, shops: Shops) -> None:
     shops.create("a", first=LARGE, second=LARGE)
     shops.admin.set_tenant_limits(shops.id("a"), bytes_per_second=3 << 20)
-    updates = beside_writes(watch(), shops.create("b"))
-    limited = [update for update in listings(updates, 2) if update.tenant == shops.id("a")]
-    assert values(limited) == {"first": LARGE, "second": LARGE}
+    assert values(listings(watch(), 1)) == {"first": LARGE, "second": LARGE}
 
 
 def test_tenants_error_does_not_end_the_watch(connect: Connect, shops: Shops) -> None:

@@ -294,10 +294,6 @@ export class Client implements Disposable {
   /**
    * Is like `watch`, for all tenants that match a pattern. New tenants join by themselves, and idle ones yield nothing.
    * One tenant's failure is an update with `error`. An access token needs a grant for all tenants.
-   *
-   * A value that is too large for an event is fetched. If its key has changed again by then, the change is left out,
-   * even from a listing, and a later update has the key's new state. If the fetch fails, that tenant gets an `error`,
-   * and its later updates wait. Beyond 64 MiB of those, the watch reconnects, and repeats unfinished listings.
    */
   async *watchTenants(options: WatchTenantsOptions = {}): AsyncGenerator<TenantUpdate, void> {
     yield* watchTenants(this.#transport, checked("watchTenants", options, arguments[1]));

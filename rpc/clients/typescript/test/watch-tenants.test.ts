@@ -1,14 +1,13 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import type { Client, TenantUpdate, WatchTenantsOptions } from "../src/index.js";
-import { MAX_BACKLOG } from "../src/watch-tenants.js";
 import { clocks, cluster, Link, proxied, type Seen, until } from "./support.js";
 
 type Updates = AsyncIterator<TenantUpdate>;
 
 const db = cluster.client;
 const { http } = cluster.addresses;
-/** A value that is too large for an event. */
+/** A value that is too large for the event of a single tenant's watch. */
 const LARGE = "x".repeat((2 << 20) + 1);
 const NO_UPDATE = { changes: [], reset: false, resync: false, resumeToken: undefined, error: undefined };
 
@@ -51,36 +50,6 @@ const isWatch = ({ url }: Seen) => url.endsWith("/v1/watch");
 const bodiesOf = (seen: Seen[]) => seen.filter(isWatch).map(({ body }) => JSON.parse(String(body)));
 const refusal = (status: number, reason: string, message = "") =>
   Response.json({ error_code: reason, reason, message }, { status });
-
-/** Returns a client whose fetches fail on demand, and into whose stream a test can insert text. */
-function tampered() {
-  const network = { failing: false, received: "", insert: (_text: string) => {} };
-  const { client, seen } = proxied(async (pass, request) => {
-    if (!isWatch(request)) return network.failing ? refusal(500, "INTERNAL") : pass();
-    const response = await pass();
-    // The coordinator's events pass whole, so that an insertion cannot split one.
-    let rest = "";
-    const relay = new TransformStream<string, Uint8Array>(
-      {
-        start: (controller) => void (network.insert = (text) => controller.enqueue(Buffer.from(text))),
-        transform(text, controller) {
-          const events = (rest + text).split(/(?<=\n\n)/);
-          rest = events.at(-1)!.endsWith("\n\n") ? "" : events.pop()!;
-          network.received += events.join("");
-          controller.enqueue(Buffer.from(events.join("")));
-        },
-      },
-      undefined,
-      { highWaterMark: Infinity },
-    );
-    return new Response(response.body!.pipeThrough(new TextDecoderStream()).pipeThrough(relay), response);
-  });
-  async function putAndAwaitEvent(shop: Client, key: string, value: string): Promise<void> {
-    const { version } = await shop.put(key, value);
-    await until(() => network.received.includes(version));
-  }
-  return { client, seen, network, putAndAwaitEvent };
-}
 
 test("a tenant's listing begins with a reset, and keeps to the prefix", async (t) => {
   clocks(t);
@@ -191,64 +160,14 @@ test("shards divide the tenants", async (t) => {
   assert.deepEqual(new Set(bodiesOf(seen).map(({ shard, shards }) => `${shard}/${shards}`)), new Set(["0/2", "1/2"]));
 });
 
-test("a tenant's large value is fetched", async (t) => {
+test("a listing has a large value that keeps changing", async (t) => {
   clocks(t);
-  await create("shop-a", { k: LARGE });
-  assert.ok(valuesOf(await take(watch(t, db), listed(1))).k === LARGE);
-});
-
-test("a fetch never shows the value of a tenant's successor", async (t) => {
-  clocks(t);
-  const { client, putAndAwaitEvent } = tampered();
-  const shop = await create("shop-a");
-  const updates = watch(t, client);
-  await take(updates, listed(1));
-  await putAndAwaitEvent(shop, "k", LARGE);
-  await db.deleteTenant("shop-a");
-  await create("shop-a", { k: "successor" });
-  assert.deepEqual(valuesOf(await take(updates, deleted)), {});
-});
-
-test("a failing fetch delays only its tenant, and is retried at a heartbeat", async (t) => {
-  const advance = clocks(t);
-  const { client, network, putAndAwaitEvent } = tampered();
-  const [failing, healthy] = [await create("shop-a"), await create("shop-b")];
-  const updates = watch(t, client);
-  await take(updates, listed(2));
-  network.failing = true;
-  await failing.put("large", LARGE);
-  const { tenant, error, resumeToken } = (await take(updates, failed)).at(-1)!;
-  assert.deepEqual([tenant, error?.reason, resumeToken], ["shop-a", "INTERNAL", undefined]);
-
-  await putAndAwaitEvent(failing, "later", "1");
-  await healthy.put("other", "2");
-  assert.ok(!tokensOf(await take(updates, has("other"))).has("shop-a"));
-
-  network.failing = false;
-  advance(1000);
-  network.insert("data:\n\n");
-  const keys = Object.keys(valuesOf(await take(updates, has("later"))));
-  assert.deepEqual(
-    keys.filter((key) => key !== "other"),
-    ["large", "later"],
-  );
-});
-
-test("a full backlog causes a new connection, whose token has not passed the failed fetch", async (t) => {
-  clocks(t);
-  const { client, seen, network } = tampered();
-  const shop = await create("shop-a");
-  const updates = watch(t, client);
-  await take(updates, listed(1));
-  network.failing = true;
-  await shop.put("large", LARGE);
-  await take(updates, failed);
-
-  network.failing = false;
-  const filler = JSON.stringify({ tenant_id: "shop-a", update: { resume_token: "x".repeat(MAX_BACKLOG / 4) } });
-  for (let i = 0; i < 4; i++) network.insert(`data: ${filler}\n\n`);
-  assert.deepEqual(resetsOf(await take(updates, has("large"))), []);
-  assert.equal(bodiesOf(seen).length, 2);
+  const shop = await create("shop-a", { k: LARGE });
+  const { client } = proxied(async (pass, request) => {
+    if (!isWatch(request)) await shop.put("k", LARGE);
+    return pass();
+  });
+  assert.ok(valuesOf(await take(watch(t, client), listed(1))).k === LARGE);
 });
 
 test("a tenant's error does not end the watch", async (t) => {
@@ -280,18 +199,6 @@ test("a bad argument of a watch of tenants is named", async () => {
   for (const [options, message] of cases) {
     await assert.rejects(db.watchTenants(options).next(), { reason: "INVALID_REQUEST", message });
   }
-});
-
-test("a signal ends a watch of tenants during a fetch", async (t) => {
-  clocks(t);
-  await create("shop-a", { k: LARGE });
-  const controller = new AbortController();
-  const { client } = proxied((pass, request) => {
-    if (isWatch(request)) return pass();
-    controller.abort();
-    return new Promise(() => {});
-  });
-  await assert.rejects(take(watch(t, client, { signal: controller.signal }), failed), { reason: "CANCELED" });
 });
 
 test("a watch that has begun without any tenant outlasts a proxy that has lost its route", async (t) => {
