@@ -75,9 +75,23 @@ const (
 	// TermFormat2 also reads a time with a space for its T, or with a zone such as +0200 or +02. It skips a byte order
 	// mark, and its unique indexes refuse what they cannot compare. It needs ClusterVersion8.
 	TermFormat2 TermFormat = 2
+	// TermFormat3 also reads a date, and a time without a zone or without seconds. It folds İ to i, and its indexes
+	// mark the keys that have an array in the way of a field. It needs ClusterVersion9.
+	TermFormat3 TermFormat = 3
 
-	NewestTermFormat = TermFormat2
+	NewestTermFormat = TermFormat3
 )
+
+// TermFormat returns the newest format that all processes know in a cluster with this version.
+func (v ClusterVersion) TermFormat() TermFormat {
+	switch {
+	case v >= ClusterVersion9:
+		return TermFormat3
+	case v == ClusterVersion8:
+		return TermFormat2
+	}
+	return TermFormat1
+}
 
 // ID returns the id of the index.
 func (x *Index) ID() IndexID {

@@ -66,9 +66,7 @@ func (h *Head) Named() NamedVersion {
 
 // NamesVersions reports whether the writes of one key with a stamp do without an idempotency record. For a given
 // stamp, the result is the same under every lease on the topology, so all attempts of a call take the same way.
-func (t *Topology) NamesVersions(stamp Stamp) bool {
-	return stamp != 0 && stamp >= t.NamedFrom && t.ClusterVersion() >= ClusterVersion8
-}
+func (t *Topology) NamesVersions(stamp Stamp) bool { return stamp != 0 && stamp >= t.NamedFrom }
 
 // FirstStampAfter returns a stamp that no coordinator serves while it misses a change of the topology. The change is
 // made now, and may be missed for the time lag.

@@ -20,6 +20,10 @@ type QueryRequest struct {
 	// plan has to pass more entries than this. Probes and further rounds do not count.
 	MaxVisited int
 
+	// ForChange is set if the keys are to be patched or deleted. The query then fails at a term.Misfit, as an aggregate
+	// does.
+	ForChange bool
+
 	Count  bool // Count asks only for the number of keys.
 	Values bool // Values asks for the value of every key.
 	// GroupBy has up to three fields, and asks for QueryPage.Groups. It needs Count.
@@ -76,7 +80,7 @@ type QueryPage struct {
 	Rest     []QueryCursor // Rest replaces Next in a loop: one cursor that Collects, and then those of all pages.
 	Full     bool          // Full is set if the page has ended at its limit of bytes.
 	Total    int           // Total is the number of all matches, up to QueryRequest.CountUpTo.
-	Advice   string        // Advice says what would help a query that has visited far more entries than it has used.
+	Advice   string        // Advice says what would help a query that is wasteful, or has met a term.Misfit.
 
 	// The remaining fields are valid after an error too.
 	Index *Index // Index is the index that has served the page, or nil.

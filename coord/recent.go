@@ -8,7 +8,7 @@ import (
 )
 
 // Each storage node remembers which rows it has changed in the last seconds. A row is a name, or an entry of an index.
-// With that log, a coordinator makes a page show one moment (see package moment). All of this needs ClusterVersion8.
+// With that log, a coordinator makes a page show one moment (see package moment).
 
 // MaxNamedKeys limits the keys of ListRequest.Keys and of Rows.Keys.
 const MaxNamedKeys = 10_000

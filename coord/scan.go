@@ -266,6 +266,8 @@ type ScanPage struct {
 	// MaxOpaqueKeys, the page has only that many and nothing else, and MoreOpaque is set.
 	Opaque     []OpaqueKey
 	MoreOpaque bool
+	// HasMarks is set if the index of an IndexRequest has marked a key of the prefix (see term.Entries).
+	HasMarks bool
 }
 
 // Digest is a hash of the items of a brief listing, without their values. If two nodes have the same Digest, either

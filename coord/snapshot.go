@@ -60,7 +60,7 @@ type SnapshotRequest struct {
 	Keyspace string     // Keyspace is required.
 	// A nonzero Since limits the export to locked versions, and to versions that the node has stored after this moment.
 	Since Moment
-	// Records adds the keys for which IsBackedUpRecord holds. It needs ClusterVersion8.
+	// Records adds the keys for which IsBackedUpRecord holds.
 	Records bool
 
 	After      *Position

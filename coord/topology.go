@@ -47,7 +47,7 @@ type Topology struct {
 	Indexes []Index `json:"indexes,omitempty"`
 	// TermFormat is that of all queries and patches. They use only the indexes that have it (see LiveIndexes).
 	TermFormat TermFormat `json:"term_format,omitempty"`
-	// UniqueChanges are the recent changes of Index.Unique. They need ClusterVersion8.
+	// UniqueChanges are the recent changes of Index.Unique.
 	UniqueChanges UniqueChanges `json:"unique_changes,omitempty"`
 	// NamedFrom is the first stamp of the calls that name their versions, in a cluster that has had a lower version
 	// than ClusterVersion8 (see NamesVersions).

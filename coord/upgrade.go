@@ -16,20 +16,20 @@ type ClusterVersion uint32
 // This build serves the cluster versions from OldestClusterVersion to NewestClusterVersion. It opens all lower ones,
 // but such a cluster is dormant: it serves no keys until an operator finishes the upgrade.
 const (
-	OldestClusterVersion ClusterVersion = ClusterVersion7
-	NewestClusterVersion ClusterVersion = ClusterVersion8
+	OldestClusterVersion ClusterVersion = ClusterVersion8
+	NewestClusterVersion ClusterVersion = ClusterVersion9
 )
 
 // ClusterVersion4 is the cluster version of release 0.4.0. With it, a data directory has the indexes and the stored
 // hash tree by which background work follows the changes, and the metadata store has no hints or idempotency records.
 const ClusterVersion4 ClusterVersion = 4
 
-// ClusterVersion7 is the cluster version of release 0.7.0.
-const ClusterVersion7 ClusterVersion = 7
-
 // ClusterVersion8 is the cluster version of release 0.8.0. With it, a tenant can be closed, backups have revocations
 // and idempotency records, page tokens are sealed, and stamped writes name their versions.
 const ClusterVersion8 ClusterVersion = 8
+
+// ClusterVersion9 is the cluster version of release 0.9.0. With it, indexes can have TermFormat3.
+const ClusterVersion9 ClusterVersion = 9
 
 const epochsPerVersion = 1_000_000_000
 

@@ -26,7 +26,7 @@ func (n *Node) listEntries(ctx context.Context, h coord.Header, req *coord.Index
 		defer rows.Close(n.clock.now())
 
 		page := &b.page
-		page.Opaque, page.MoreOpaque, err = rows.OpaqueKeys()
+		err = rows.OpaqueKeys(page)
 		if err == nil && !page.MoreOpaque {
 			err = rows.Entries(n.records.entryVisitor(ctx, b))
 		}

@@ -333,7 +333,7 @@ func TestFinishedJobsAndFormerLocksCostAQueryNothing(t *testing.T) {
 			db := &observedReader{Reader: n.db}
 			rows := must.Value(n.secondary.Open(db, new(entriesOf(x, order, 10))))(t)
 			defer rows.Close(0)
-			_, _, err := rows.OpaqueKeys()
+			err := rows.OpaqueKeys(new(coord.ScanPage))
 			must.Succeed(t, cmp.Or(err, rows.Entries(ignoreEntry)))
 			return db.it.Stats().InternalStats.PointCount
 		}

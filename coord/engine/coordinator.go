@@ -133,9 +133,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
 		Permit: state.Tenants.AwaitPermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
 	})
-	c.Queries = &query.Runner{
-		Cluster: state, Executor: c.KV, Transact: transactions.Transact, Settle: transactions.SettleUpTo,
-	}
+	c.Queries = &query.Runner{Cluster: state, Executor: c.KV, Settle: transactions.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}
 	c.Transactions = &unique.Enforcer{
 		Manager: transactions, Cluster: state, Queries: c.Queries,
@@ -234,8 +232,7 @@ func (c *Coordinator) Keys(ctx context.Context, m coord.Meter, req coord.KeysReq
 
 // ReadsTogether reports whether Keys can serve the reads of named keys at a level, and so show one moment.
 func (c *Coordinator) ReadsTogether(level coord.Level) bool {
-	upgraded := c.Cluster.View().Topology.ClusterVersion() >= coord.ClusterVersion8
-	return upgraded && cmp.Or(level, c.level) == coord.Quorum
+	return cmp.Or(level, c.level) == coord.Quorum
 }
 
 // StampTime returns the time from which clients derive their stamps, or 0 if they should send none. It never waits.

@@ -19,6 +19,8 @@ func invalid(format string, args ...any) error {
 // A Document must not be copied, and is not safe for concurrent use.
 type Document struct {
 	Format coord.TermFormat
+	// ForChange is set if a match is patched or deleted. More values are misfits then.
+	ForChange bool
 	// Spend, unless it is nil, is called before each folding of a text, and before conditions read more bytes than the
 	// value has. After it has failed, the results mean nothing until the next Read: see Err.
 	Spend func(bytes int) error
@@ -49,6 +51,8 @@ type member struct {
 	value   jsontext.Value // value is empty if the field is missing.
 	entered int            // entered counts the names of path that lead to where the decoder is.
 	inArray bool           // inArray is set if the field is missing because path leads through an array.
+	// arrayAfter counts the names of path that lead to that array. It is 0 if an element is the array.
+	arrayAfter int
 }
 
 // Read finds some valid fields of a value in one pass, and reports whether the value is one valid JSON object.
@@ -174,6 +178,7 @@ func (d *Document) readMember(depth int, name []byte) (err error) {
 			m.value = value
 		} else if value.Kind() == '[' {
 			m.inArray = true
+			m.arrayAfter = depth + 1
 		}
 	}
 	return nil
@@ -249,18 +254,20 @@ func (d *Document) Terms(field string) iter.Seq2[[]byte, jsontext.Value] {
 	}
 }
 
-// values yields the value of a field, or one for each element.
-func (d *Document) values(m *member) iter.Seq[jsontext.Value] {
-	return func(yield func(jsontext.Value) bool) {
+// values yields the value of a field, or one for each element, and whether an array in the way has hidden that value.
+func (d *Document) values(m *member) iter.Seq2[jsontext.Value, bool] {
+	return func(yield func(jsontext.Value, bool) bool) {
 		if !m.isArray {
-			yield(m.value)
+			yield(m.value, m.inArray)
 			return
 		}
 		for value := range d.elements(m.value) {
+			inArray := false
 			if m.inner != "" {
-				value = d.readElement(value, []string{m.inner}).members[0].value
+				inner := &d.readElement(value, []string{m.inner}).members[0]
+				value, inArray = inner.value, inner.inArray
 			}
-			if !yield(value) {
+			if !yield(value, inArray) {
 				return
 			}
 		}
@@ -295,6 +302,7 @@ func (d *Document) readElement(element jsontext.Value, fields []string) *Documen
 	}
 	e := d.element
 	e.Format = d.Format
+	e.ForChange = d.ForChange
 	e.begin(element, fields)
 	e.prepaid = len(element)
 
@@ -305,6 +313,9 @@ func (d *Document) readElement(element jsontext.Value, fields []string) *Documen
 	for i := range e.members {
 		if m := &e.members[i]; len(m.path) == 0 {
 			m.value = element
+		} else if element.Kind() == '[' {
+			m.inArray = true
+			m.arrayAfter = 0
 		}
 	}
 	return e

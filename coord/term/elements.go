@@ -1,9 +1,6 @@
 package term
 
-import (
-	"encoding/json/jsontext"
-	"slices"
-)
+import "slices"
 
 // sameArray returns the first condition, and those after it whose fields lie in the objects of the same array.
 func (f Filter) sameArray(d *Document) Filter {
@@ -12,7 +9,7 @@ func (f Filter) sameArray(d *Document) Filter {
 	}
 	first := d.member(f[0].Field)
 	end := 1
-	for first.inner != "" && end < len(f) && f[end].Operator != "or" {
+	for first.inner != "" && first.value.Kind() == '[' && end < len(f) && f[end].Operator != "or" {
 		if next := d.member(f[end].Field); next.inner == "" || !slices.Equal(next.path, first.path) {
 			break
 		}
@@ -21,62 +18,54 @@ func (f Filter) sameArray(d *Document) Filter {
 	return f[:end]
 }
 
-// unmetByElements is Unmet for conditions on the objects of one array. It reads the array once, and not for each.
-func (f Filter) unmetByElements(d *Document) *Condition {
+// search is the state of one condition while the elements of an array are read.
+type search struct {
+	*Condition
+	member *member
+	inner  int   // inner is the place of the condition's field among those of an element.
+	found  truth // found says whether an element is what the condition asks for, or what a negation excludes.
+}
+
+// judgeByElements adds conditions on the objects of one array to a verdict. It reads the array once, and not for each.
+func (f Filter) judgeByElements(d *Document, v *Verdict) {
 	var fields []string
-	var probes []probe // probes has one for each field.
+	searches := make([]search, len(f))
 	for i := range f {
+		m := d.member(f[i].Field)
 		if i == 0 || f[i].Field != f[i-1].Field {
-			m := d.member(f[i].Field)
 			fields = append(fields, m.inner)
-			probes = append(probes, probe{folds: m.folds})
 		}
-		p := &probes[len(probes)-1]
-		p.pending = append(p.pending, &f[i])
+		searches[i] = search{Condition: &f[i], member: m, inner: len(fields) - 1}
 	}
 
-	array := d.member(f[0].Field).value
+	array := searches[0].member.value
 	if !d.reread(len(array)) {
-		return &f[0]
+		v.add(&f[0], truth{})
+		return
 	}
 	for element := range d.elements(array) {
 		e := d.readElement(element, fields)
-		for i := range probes {
-			if negation := probes[i].test(e, e.members[i].value); negation != nil {
-				return negation
+		for i := range searches {
+			s := &searches[i]
+			s.test(e)
+			if s.IsNegation() && s.found.is(true) {
+				v.add(s.Condition, truth{})
+				return
 			}
 		}
 	}
-
-	for _, p := range probes {
-		if at := slices.IndexFunc(p.pending, func(c *Condition) bool { return !c.IsNegation() }); at >= 0 {
-			return p.pending[at]
-		}
+	for _, s := range searches {
+		v.add(s.Condition, s.given(s.found))
 	}
-	return nil
 }
 
-// probe tests the values of one field in the elements of an array.
-type probe struct {
-	folds   bool
-	pending []*Condition // pending has the conditions that have found nothing so far.
-	missed  bool         // missed is set once an element has lacked the field.
-}
-
-// test tests the field's value in the next element, and returns a negation that rejects it, or nil.
-func (p *probe) test(element *Document, value jsontext.Value) (negation *Condition) {
-	// A missing field takes no bytes of the value, so it must not cost a test each time.
-	if len(p.pending) == 0 || (len(value) == 0 && p.missed) || !element.reread(len(p.pending)*len(value)) {
-		return nil
+// test tests the next element, unless the search has ended.
+func (s *search) test(element *Document) {
+	inner := &element.members[s.inner]
+	// A missing field takes no bytes of the value, so it must not cost a test. No condition on elements asks for null.
+	isMissing := len(inner.value) == 0 && !inner.inArray
+	if s.found.is(true) || isMissing || !element.reread(len(inner.value)) {
+		return
 	}
-	p.missed = p.missed || len(value) == 0
-
-	p.pending = slices.DeleteFunc(p.pending, func(c *Condition) bool {
-		found := c.finds(element, value, p.folds)
-		if found && c.IsNegation() {
-			negation = c
-		}
-		return found
-	})
-	return negation
+	s.found = s.found.or(s.Condition.test(element, s.member, inner.value, inner.inArray))
 }

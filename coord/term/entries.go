@@ -25,16 +25,22 @@ type Entries struct {
 	Elements      []string
 	// Crowded is set if there would be too many entries. There are none then, and every query must read the key.
 	Crowded bool
+	// Marked is set if an array is in the way of a field. The key then has a further entry, whose term is ArrayMark.
+	Marked bool
 }
+
+// ArrayMark is the term of the entry that marks a key. It lies outside of All, so only a walk of marks meets it.
+const ArrayMark = "\x00\xff"
 
 // Entries returns the entries of a key with this document, in an index on some fields.
 func (d *Document) Entries(key string, fields []string) Entries {
 	array := slices.IndexFunc(fields, IsArray)
+	marked := d.Format >= coord.TermFormat3 && d.ArrayIn(fields) != nil
 	if array < 0 {
-		return Entries{Elements: []string{d.Join(fields)}}
+		return Entries{Elements: []string{d.Join(fields)}, Marked: marked}
 	}
 
-	e := Entries{Before: d.Join(fields[:array]), After: d.Join(fields[array+1:])}
+	e := Entries{Before: d.Join(fields[:array]), After: d.Join(fields[array+1:]), Marked: marked}
 	for element := range d.Terms(fields[array]) {
 		if len(e.Elements) == MaxElements {
 			return Entries{Crowded: true}
@@ -53,6 +59,9 @@ func (d *Document) Entries(key string, fields []string) Entries {
 func (e *Entries) Bytes(key string) (sum int64) {
 	if e.Crowded {
 		return int64(coord.HeadBytes + len(key))
+	}
+	if e.Marked {
+		sum = int64(coord.HeadBytes + len(key))
 	}
 	for _, element := range e.Elements {
 		sum += int64(coord.HeadBytes + len(e.Before) + len(element) + len(e.After) + len(key))
@@ -149,11 +158,30 @@ func CheckOrder(fields []string) error {
 	}
 	for _, field := range fields {
 		// These would order by a field that nobody has. The caller has taken off the - of a descending field.
-		if strings.HasPrefix(field, "-") || strings.HasSuffix(strings.ToLower(field), " desc") {
+		lower := strings.ToLower(field)
+		if strings.IndexAny(field, "-+") == 0 || strings.HasSuffix(lower, " desc") || strings.HasSuffix(lower, " asc") {
 			return invalid("order_by: %.64q has a direction, want at most one - in front of the field", field)
 		}
 	}
+	if err := checkCommas("order_by", fields); err != nil {
+		return err
+	}
 	return checkFields("order_by", fields)
+}
+
+// checkCommas refuses several fields in one text, which would name a field that is null in every key.
+func checkCommas(where string, fields []string) error {
+	hasComma := func(name Name) bool { return !name.Quoted && strings.Contains(name.Text, ",") }
+	for _, field := range fields {
+		if !strings.Contains(field, ",") {
+			continue
+		}
+		if path, _ := parsePath(field, nil); slices.ContainsFunc(path.Names, hasComma) {
+			return invalid(`%s: %.64q has a comma, want a list of fields, such as ["priority", "due"]; `+
+				`for one name with a comma, quote it, as in totals["net, in cents"]`, where, field)
+		}
+	}
+	return nil
 }
 
 func checkFields(where string, fields []string) error {

@@ -2,6 +2,7 @@ package term
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json/jsontext"
 	"slices"
@@ -22,10 +23,17 @@ type Condition struct {
 	Operator string
 	// Terms has the terms that pass, or in a negation those that fail. The intervals also have whatever is appended to
 	// those terms. They are sorted, and disjoint. If IsEquality, each interval has only the term Low.
-	// The operators contains, ends_with, some and or have none.
+	// The operators contains, ends_with, some and or have none. Unless IsExact, some of the terms fail.
 	Terms []coord.Interval
 
-	part []byte // part is the text of contains and ends_with, which is folded if the field is.
+	// readsText is set if only a text as it is stored can decide, and not its term. part is what that text must have,
+	// and is folded if the field is.
+	readsText bool
+	part      []byte
+
+	types      typeSet // types are those of the operands.
+	boundsTime bool    // boundsTime is set if the operand of <, <=, > or >= is a time.
+
 	// nested has the alternatives of an "or", or the one filter of "some", which reads elementFields.
 	nested        []Filter
 	elementFields []string
@@ -38,7 +46,7 @@ func (c *Condition) IsEquality() bool {
 	return c.Operator == "=" || (c.Operator == "in" && len(c.Terms) <= coord.MaxAlternatives)
 }
 
-// Narrows reports whether an index on the field can serve the condition: a value passes just if Terms has its term.
+// Narrows reports whether an index on the field can serve the condition: Terms has the term of each value that passes.
 func (c *Condition) Narrows() bool {
 	switch c.Operator {
 	case "<", "<=", ">", ">=", "starts_with":
@@ -46,6 +54,9 @@ func (c *Condition) Narrows() bool {
 	}
 	return c.IsEquality()
 }
+
+// IsExact reports whether a condition that Narrows passes every term from the first of Terms to the last.
+func (c *Condition) IsExact() bool { return len(c.Terms) == 1 && !c.readsText }
 
 // IsNegation reports whether the condition passes what is not in Terms.
 func (c *Condition) IsNegation() bool { return c.Operator == "!=" || c.Operator == "not_in" }
@@ -65,7 +76,7 @@ func (f Filter) Restricts() bool {
 	return restricts
 }
 
-// Fields returns the fields that Matches needs.
+// Fields returns the fields that Judge needs.
 func (f Filter) Fields() []string { return f.appendFields(nil) }
 
 func (f Filter) appendFields(fields []string) []string {
@@ -96,7 +107,7 @@ func (f Filter) AppendCanonical(dst []byte) []byte {
 		for _, terms := range c.Terms {
 			add(terms.Low, terms.High)
 		}
-		if c.readsText() {
+		if c.readsText {
 			add(string(c.part))
 		}
 		for _, nested := range c.nested {
@@ -107,75 +118,107 @@ func (f Filter) AppendCanonical(dst []byte) []byte {
 	return dst
 }
 
-// Passes reports whether a value is a JSON object that meets all conditions. The caller pays for one reading of the
-// value. The budget, which may be nil, pays for the rest, and only it can fail.
-func (f Filter) Passes(value []byte, format coord.TermFormat, budget *coord.Budget) (bool, error) {
-	d := Document{Format: format, Spend: budget.SpendAgain}
-	passes := d.Read(value, f.Fields()) && f.Matches(&d)
-	return passes && d.Err() == nil, d.Err()
+// Verdict is what a filter makes of a document.
+type Verdict struct {
+	Unmet  *Condition // Unmet is a condition that the document does not meet, or nil if it matches.
+	Misfit *Misfit    // Misfit is nil unless the result depends on one.
 }
 
-// Matches reports whether a document meets all conditions.
-func (f Filter) Matches(d *Document) bool { return f.Unmet(d) == nil }
+// isFinal reports whether no further condition can change the verdict.
+func (v *Verdict) isFinal() bool { return v.Unmet != nil && v.Misfit == nil }
 
-// Unmet returns a condition that a document does not meet, or nil.
-func (f Filter) Unmet(d *Document) *Condition {
-	for len(f) > 0 {
+// add adds the result of a further condition.
+func (v *Verdict) add(c *Condition, result truth) {
+	switch {
+	case v.isFinal():
+	case result.is(false):
+		*v = Verdict{Unmet: c}
+	case !result.holds:
+		*v = Verdict{c, result.misfit}
+	default:
+		v.Misfit = cmp.Or(v.Misfit, result.misfit)
+	}
+}
+
+// Judge applies the conditions to a document.
+func (f Filter) Judge(d *Document) (v Verdict) {
+	for len(f) > 0 && !v.isFinal() {
 		together := f.sameArray(d)
 		if len(together) > 1 {
-			if unmet := together.unmetByElements(d); unmet != nil {
-				return unmet
-			}
-		} else if !f[0].holds(d) {
-			return &f[0]
+			together.judgeByElements(d, &v)
+		} else {
+			v.add(&f[0], f[0].judge(d))
 		}
 		f = f[len(together):]
 	}
-	return nil
+	return v
+}
+
+func (f Filter) truthIn(d *Document) truth {
+	v := f.Judge(d)
+	return truth{v.Unmet == nil, v.Misfit}
 }
 
 // testBytes is what a test costs at least. A missing field takes no bytes of a value, but its tests take time.
 const testBytes = 2
 
-// holds reports whether a document meets the condition.
-func (c *Condition) holds(d *Document) bool {
+// judge returns whether a document meets the condition.
+func (c *Condition) judge(d *Document) (found truth) {
 	if c.Operator == "or" {
-		return slices.ContainsFunc(c.nested, func(alternative Filter) bool { return alternative.Matches(d) })
+		for i := 0; i < len(c.nested) && !found.is(true); i++ {
+			found = found.or(c.nested[i].truthIn(d))
+		}
+		return found
 	}
 
 	m := d.member(c.Field)
 	if !d.reread(max(len(m.value), testBytes)) {
-		return false
+		return truth{}
+	}
+	if m.isArray || c.Operator == "some" {
+		found.misfit = c.misfitOfArray(d, m)
 	}
 	if c.Operator == "some" {
 		for element := range d.elements(m.value) {
-			if c.nested[0].Matches(d.readElement(element, c.elementFields)) {
-				return true
+			found = found.or(c.nested[0].truthIn(d.readElement(element, c.elementFields)))
+			if found.is(true) {
+				break
 			}
 		}
-		return false
+		return found
 	}
 
-	for value := range d.values(m) {
-		if c.finds(d, value, m.folds) {
-			return !c.IsNegation()
+	for value, inArray := range d.values(m) {
+		found = found.or(c.test(d, m, value, inArray))
+		if found.is(true) {
+			break
 		}
 	}
-	return c.IsNegation()
+	return c.given(found)
 }
 
-// readsText reports whether the condition needs a whole text, of which a term has only the beginning.
-func (c *Condition) readsText() bool { return c.Operator == "contains" || c.Operator == "ends_with" }
+// given returns whether the condition holds, given whether its tests have found a value.
+func (c *Condition) given(found truth) truth {
+	return truth{found.holds != c.IsNegation(), found.misfit}
+}
+
+// test is finds for one value of a field, with any misfit.
+func (c *Condition) test(d *Document, m *member, value jsontext.Value, inArray bool) truth {
+	found := c.finds(d, value, m.folds)
+	return truth{found, c.misfitOf(d, m, value, inArray, found)}
+}
 
 // finds reports whether one of a document's values is what the condition asks for, or what a negation excludes.
 func (c *Condition) finds(d *Document, value jsontext.Value, folds bool) bool {
 	switch {
-	case !c.readsText():
+	case !c.readsText:
 		return c.has(d.termOf(value, folds))
 	case value.Kind() != '"':
 		return false
 	case c.Operator == "contains":
 		return bytes.Contains(d.textOf(value, folds), c.part)
+	case c.Operator == "starts_with":
+		return bytes.HasPrefix(d.textOf(value, folds), c.part)
 	}
 	return bytes.HasSuffix(d.textOf(value, folds), c.part)
 }
@@ -225,7 +268,7 @@ func (d *Document) textOf(value jsontext.Value, folds bool) []byte {
 	o := &d.operand
 	o.choose(value, folds)
 	if len(o.folded) == 0 && d.spend(len(value)) {
-		o.folded = appendFolded(o.folded, Unquote(value))
+		o.folded = appendFolded(o.folded, Unquote(value), d.Format)
 	}
 	return o.folded
 }

@@ -9,6 +9,8 @@ import (
 	"golang.org/x/text/cases"
 	"golang.org/x/text/unicode/norm"
 	"golang.org/x/text/unicode/rangetable"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 // foldedUnicode is the version whose characters are folded. Unicode never changes how an assigned character is
@@ -17,7 +19,9 @@ const foldedUnicode = "15.0.0"
 
 // appendFolded appends the form in which valid UTF-8 is compared without its case. That is Unicode's canonical caseless
 // match (section 3.13 of the standard), composed again so that "é" does not begin with "e".
-func appendFolded(dst, text []byte) []byte {
+//
+// Unicode folds İ to an i with a further dot, which nobody types. From coord.TermFormat3 on, that dot is left out.
+func appendFolded(dst, text []byte, format coord.TermFormat) []byte {
 	if !slices.ContainsFunc(text, func(b byte) bool { return b >= utf8.RuneSelf }) {
 		return appendShifted(dst, text, 'A', 'a')
 	}
@@ -31,6 +35,9 @@ func appendFolded(dst, text []byte) []byte {
 		}
 		if end > 0 {
 			folded := cases.Fold().Bytes(norm.NFD.Bytes(text[:end]))
+			if format >= coord.TermFormat3 {
+				folded = bytes.ReplaceAll(folded, []byte("i\u0307"), []byte("i"))
+			}
 			dst = append(dst, norm.NFC.Bytes(bytes.Map(foldCherokee, folded))...)
 		}
 		_, size := utf8.DecodeRune(text[end:])

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/pairdb/coordinator/coord"
 )
 
 func TestNocaseIgnoresCaseButNotAccents(t *testing.T) {
@@ -18,6 +20,8 @@ func TestNocaseIgnoresCaseButNotAccents(t *testing.T) {
 		matching{`[["a[nocase]","contains","SS"],["a","contains","ß"]]`, ofA(`"Maße"`), ofA(`"Masse"`)},
 		matching{`[["a[nocase]",">","a"],["a[nocase]","<","C"]]`, ofA(`"B"`, `"b"`), ofA(`"A"`, `"c"`)},
 		matching{`[["a[].b[nocase]","=","x"],["a[].c","!=",1]]`, ofA(`[{"b":"X"}]`), ofA(`[{"b":"X","c":1}]`)},
+		matching{`[["a[nocase]","=","izmir"]]`, ofA(`"İzmir"`, `"İZMİR"`, `"I\u0307zmir"`), ofA(`"ızmir"`, `"ízmir"`)},
+		matching{`[["a[nocase]","contains","istanbul"]]`, ofA(`"İSTANBUL"`), nil},
 		// Unicode 16.0 has assigned these two, as a capital and its small letter.
 		matching{`[["a[nocase]","=","A\ua7dcB"]]`, ofA(`"a\ua7dcb"`), ofA(`"a\u019bb"`)},
 	)
@@ -27,7 +31,7 @@ func TestNocaseKeepsTimes(t *testing.T) {
 	noon := ofA(`"2026-05-01T14:00:00+02:00"`, `"2026-05-01t12:00:00z"`)
 	expectMatches(t, newest,
 		matching{`[["a[nocase]","=","2026-05-01T12:00:00Z"]]`, noon, nil},
-		matching{`[["a[nocase]","starts_with","2026-05-01T12"]]`, noon, ofA(`"2026-05-01T12:00:00+02:00"`)},
+		matching{`[["a[nocase]","starts_with","2026-05-01T12"]]`, noon[1:], noon[:1]},
 		matching{`[["a[nocase]","<","2026-05-01T12:00:00.5Z"]]`, noon, ofA(`"2026-05-01T12:00:01Z"`)},
 	)
 }
@@ -42,8 +46,8 @@ func TestFoldingIsFrozen(t *testing.T) {
 			continue
 		}
 		// Between a letter and an accent, a character also shows how it is ordered and composed.
-		folded = appendFolded(folded[:0], []byte(string(r)))
-		folded = appendFolded(folded, []byte("A"+string(r)+"\u0323"))
+		folded = appendFolded(folded[:0], []byte(string(r)), coord.TermFormat2)
+		folded = appendFolded(folded, []byte("A"+string(r)+"\u0323"), coord.TermFormat2)
 		hash.Write(append(folded, 0))
 	}
 	if got := fmt.Sprintf("%x", hash.Sum(nil)); got != want {

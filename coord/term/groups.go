@@ -23,12 +23,12 @@ func IsNull(value jsontext.Value) bool { return len(value) == 0 || value.Kind() 
 // CheckGroups returns a coord.ErrInvalidRequest unless a count can be grouped by some fields.
 func CheckGroups(fields []string) error {
 	if len(fields) > maxGroupFields {
-		return invalid("count_by has %d fields, want at most %d", len(fields), maxGroupFields)
+		return invalid("an aggregate is grouped by %d fields, want at most %d", len(fields), maxGroupFields)
 	}
 	if first := slices.IndexFunc(fields, IsArray); slices.ContainsFunc(fields[first+1:], IsArray) {
-		return invalid("count_by: several fields have [], want at most one")
+		return invalid("an aggregate is grouped by several fields with [], want at most one")
 	}
-	return checkFields("count_by", fields)
+	return cmp.Or(checkCommas("group by", fields), checkFields("group by", fields))
 }
 
 // CheckMeasures returns a coord.ErrInvalidRequest unless an aggregate that is grouped by some fields can have the sums,
@@ -44,16 +44,17 @@ func CheckMeasures(groupBy, sum, lowest, highest []string) error {
 			}
 			// Each group of a key would get all of its elements, and not only the one that the group stands for.
 			if IsArray(field) && slices.ContainsFunc(groupBy, IsArray) {
-				return invalid("%s: the field %q has [], and so has one of count_by; want [] in only one", where, field)
+				return invalid("%s: the field %q has [], and so has one of the groups; want [] in only one",
+					where, field)
 			}
 		}
-		return nil
+		return checkCommas(where, fields)
 	}
 	return cmp.Or(check("sum", sum), check("min", lowest), check("max", highest))
 }
 
 // ErrTooManyGroups is the error of a count with more than coord.MaxGroups groups.
-var ErrTooManyGroups = fmt.Errorf("%w: count_by finds more than %d groups, want fewer fields, or a narrower where",
+var ErrTooManyGroups = fmt.Errorf("%w: there are more than %d groups, want fewer fields, or a narrower where",
 	coord.ErrInvalidRequest, coord.MaxGroups)
 
 // Leading returns the first n terms of some that are joined.
@@ -111,8 +112,8 @@ func (d *Document) labels(key, field string) (labels []label, _ error) {
 	for term, value := range d.Terms(field) {
 		switch {
 		case term[0] == typeOther:
-			return nil, invalid("count_by: in the key %q, the field %q is an object, an array or an outsized number, "+
-				"want a single value, or [] for the elements of an array", key, field)
+			return nil, invalid("group by: in the key %q, the field %q is an object or an outsized number, "+
+				"want a single value", key, field)
 		case seen[string(term)]:
 			continue
 		case len(labels) == coord.MaxGroups:

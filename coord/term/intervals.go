@@ -62,21 +62,22 @@ func (how comparison) boundedBy(operator string, value jsontext.Value) ([]coord.
 // checkBound refuses a text whose term would not divide the others as the user expects.
 func (how comparison) checkBound(text []byte) error {
 	const want = `want one such as "2026-05-01T12:00:00Z" or "2026-05-01T14:00:00+02:00"`
-	_, isTime := inRFC3339(text, how.format)
-	_, isTimeLater := inRFC3339(text, coord.TermFormat2)
+	_, hasZone := fromZonedSpelling(text, coord.TermFormat2)
+	hasZone = hasZone && beginsLike(text, dateShape)
+	// Before coord.TermFormat3, the stored times with a space and no zone are text too, and need such a bound.
+	hasClock := beginsLike(text, dateShape+"T"+minuteShape) || hasZone ||
+		(beginsLike(text, dateShape+" 0") && how.format >= coord.TermFormat3)
 	switch {
 	case len(how.fold(text)) > maxTextBytes:
 		return errLongBound
-	case isTime:
+	case !hasClock || isTime(text, how.format):
 		return nil
-	case isTimeLater:
-		return errors.New("has a time that is not of RFC 3339, which the cluster reads only once it has finished its " +
-			"upgrade and rebuilt its indexes; " + want)
-	case beginsLike(text, dateShape+"T00:00"):
-		// As plain text, such a time would be compared with the others as if it were in UTC.
-		return errors.New("has a time without a zone, or not of RFC 3339, " + want)
+	case isTime(text, coord.NewestTermFormat):
+		return errors.New("has a time in a spelling that the cluster reads only once it has finished its upgrade " +
+			"and rebuilt its indexes; " + want)
 	}
-	return nil
+	// As plain text, it would be compared with the times as if it were in UTC, or come before all of its day.
+	return errors.New("has a time that does not exist, or whose zone has no offset; " + want)
 }
 
 // part returns the text that a condition looks for.
@@ -87,19 +88,29 @@ func (how comparison) part(value jsontext.Value) ([]byte, error) {
 	return bytes.Clone(how.fold(Unquote(value))), nil
 }
 
-func (how comparison) startingWith(value jsontext.Value) ([]coord.Interval, error) {
+// setBeginning gives a condition starts_with its value.
+func (how comparison) setBeginning(c *Condition, value jsontext.Value) error {
 	text, err := how.part(value)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if len(text) > maxTextBytes {
-		return nil, errLongBound
+		return errLongBound
 	}
+	texts := WithPrefix(string(appendBeginning(nil, text)))
+	c.Terms = []coord.Interval{texts}
+	c.isVoid = len(text) == 0
 
-	terms := []coord.Interval{WithPrefix(string(appendBeginning(nil, text)))}
-	if itself := string(how.appendTerm(nil, value)); !terms[0].Contains(itself) {
-		terms = append(terms, WithPrefix(itself)) // A time begins with itself too, although its term is that of UTC.
+	if how.format < coord.TermFormat3 {
+		if itself := string(how.appendTerm(nil, value)); !texts.Contains(itself) {
+			c.Terms = append(c.Terms, WithPrefix(itself)) // The term of a whole time is that of UTC.
+		}
+		sortIntervals(c.Terms)
+	} else if times, ok := timesBeginningWith(text); ok {
+		// The term of a time does not tell its spelling, so an index can only come close.
+		c.Terms[0] = coord.Interval{Low: min(texts.Low, times.Low), High: max(texts.High, times.High)}
+		c.readsText = true
+		c.part = text
 	}
-	sortIntervals(terms)
-	return terms, nil
+	return nil
 }

@@ -166,9 +166,3 @@ func IsArray(field string) bool {
 	p, _ := parsePath(field, nil)
 	return p.Array > 0
 }
-
-// NeedsVersion8 reports whether a canonical field has a quoted name or [nocase]. A storage node that serves an earlier
-// cluster version may take those for parts of a name.
-func NeedsVersion8(field string) bool {
-	return hasQuotedName(field) || strings.HasSuffix(field, foldMark)
-}

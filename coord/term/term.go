@@ -7,6 +7,8 @@
 // The invariant: storage nodes, coordinators and scans get all their terms from this package, so an index never changes
 // which keys match. Terms are stored, so any change of them needs a new coord.TermFormat.
 //
+// A comparison always has a result, but not always the one that was meant. Such a field is a Misfit (misfit.go).
+//
 // The command "make test PART=query" tests this package.
 package term
 
@@ -21,7 +23,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// A term begins with its type. None begins with 0, which storage nodes use for opaque keys.
+// A term begins with its type. None begins with 0, which storage nodes use for opaque keys, and for ArrayMark.
 const (
 	typeNull = 1 + iota
 	typeBoolean
@@ -44,7 +46,7 @@ type comparison struct {
 // fold returns a text without its case, if the comparison ignores that.
 func (how comparison) fold(text []byte) []byte {
 	if how.folds {
-		return appendFolded(nil, text)
+		return appendFolded(nil, text, how.format)
 	}
 	return text
 }
@@ -61,7 +63,7 @@ func (how comparison) appendTerm(dst []byte, value jsontext.Value) []byte {
 	case '"':
 		text := Unquote(value)
 		if how.folds && beginsLike(text, dateShape) {
-			text = appendShifted(nil, text, 'a', 'A') // The case of a time's T and Z must not count either.
+			text = appendShifted(nil, text, 'a', 'A') // The case of a time's letters must not count either.
 		}
 		return appendText(dst, how.fold(inUTC(text, how.format)))
 	case '{', '[':

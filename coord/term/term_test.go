@@ -19,10 +19,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/must"
 )
 
-var (
-	newest  = Dialect{Format: coord.TermFormat2}
-	lenient = Dialect{Lenient: true}
-)
+const newest = coord.NewestTermFormat
 
 // termOf returns the term of a JSON value, as a field of a document.
 func termOf(value string) (term string, ok bool) {
@@ -159,29 +156,27 @@ func TestFilterMatches(t *testing.T) {
 	}{
 		{``, []string{` {} `, "{\"\xff\":\"\\ud800\"}"}, []string{``, `[]`, `1`, `{`, `{}{}`, `{"a":1,}`, `{"b":01}`}},
 		{`{"a":1}`, []string{`{"a" : 1.0}`, `{"\u0061":1}`, `{"a":2,"a":1}`}, []string{`{"a":"1"}`, `{"a":[1]}`}},
-		{`{"a":null}`, []string{`{}`, `{"a":null}`, `{"b":{"a":1}}`}, []string{`{"a":0}`, `{"a":{}}`, `null`}},
-		{`{"a":{"!=":1}}`, []string{`{}`, `{"a":true}`, `{"a":[1]}`}, []string{`{"a":1}`, `2`}},
-		{`{"a":{">":-1,"<=":2}}`, []string{`{"a":-0.9}`, `{"a":2}`}, []string{`{"a":-1}`, `{"a":2.01}`, `{"a":"0"}`}},
-		{`{"a":{">=":false}}`, []string{`{"a":false}`, `{"a":true}`}, []string{`{}`, `{"a":1}`}},
-		{`{"a":{"in":[1,null,"x"]}}`, []string{`{}`, `{"a":"x"}`}, []string{`{"a":"xy"}`, `{"a":11}`}},
-		{`{"a":{"in":[]}}`, nil, []string{`{}`}},
+		{`[["a","=",null,"nullable"]]`, []string{`{}`, `{"a":null}`, `{"b":{"a":1}}`}, ofA(`0`, `{}`)},
+		{`[["a","!=",1]]`, []string{`{}`, `{"a":true}`, `{"a":[1]}`}, []string{`{"a":1}`, `2`}},
+		{`[["a",">",-1],["a","<=",2]]`, ofA(`-0.9`, `2`), ofA(`-1`, `2.01`, `"0"`)},
+		{`[["a",">=",false]]`, []string{`{"a":false}`, `{"a":true}`}, []string{`{}`, `{"a":1}`}},
+		{`[["a","in",[1,null,"x"],"nullable"]]`, []string{`{}`, `{"a":"x"}`}, []string{`{"a":"xy"}`, `{"a":11}`}},
+		{`[["a","in",[]]]`, nil, []string{`{}`}},
 		{`{"a.b":1}`, []string{`{"a":{"b":1}}`}, []string{`{"a.b":1}`, `{"a":[{"b":1}]}`, `{"a":{"b":1},"a":{}}`}},
-		{`{"a.b":1,"a":{"!=":null}}`, []string{`{"a":{"b":1}}`}, []string{`{"ab":{"b":1},"a":1}`}},
-		{`{"a[]":{">":2,"<":2}}`, []string{`{"a":[1, 3]}`}, []string{`{"a":[2]}`, `{"a":[[1,3]]}`}},
-		{`{"a[]":{"!=":1}}`, []string{`{"a":[]}`, `{"a":1}`, `{}`}, []string{`{"a":[2,1]}`}},
+		{`[["a.b","=",1],["a","!=",null,"nullable"]]`, []string{`{"a":{"b":1}}`}, []string{`{"ab":{"b":1},"a":1}`}},
+		{`[["a[]",">",2],["a[]","<",2]]`, []string{`{"a":[1, 3]}`}, []string{`{"a":[2]}`, `{"a":[[1,3]]}`}},
+		{`[["a[]","!=",1]]`, []string{`{"a":[]}`, `{"a":1}`, `{}`}, []string{`{"a":[2,1]}`}},
 		{`{"a[].b.c":1}`, []string{`{"a":[2,{"b":{"c":1}}]}`}, []string{`{"a":{"b":{"c":1}}}`, `{"a":[{"c":1}]}`}},
 		{`{"a[].b":1,"a[].c":2}`, []string{`{"a":[{"b":1},{"c":2}]}`}, []string{`{"a":[{"b":1,"b":2,"c":2}]}`}},
-		{`{"a[].b":null}`, []string{`{"a":[{}]}`, `{"a":[1]}`}, []string{`{"a":[]}`, `{}`, `{"a":[{"b":0}]}`}},
-		{`{"a[]":null}`, []string{`{"a":[null]}`}, []string{`{"a":[]}`, `{}`}},
 		{`{"a":"` + long + `"}`, []string{`{"a":"` + long + `"}`}, []string{`{"a":"` + long + `b"}`}},
-		{`{"a":{"starts_with":"a"}}`, []string{`{"a":"a"}`, `{"a":"` + long + `"}`}, []string{`{"a":"A"}`}},
-		{`{"a":{"starts_with":"2026-04"}}`, []string{`{"a":"2026-05-01T00:00:00+01:00"}`}, []string{`{"a":2026}`}},
-		{`{"a":{"starts_with":"2026-05-01T00:00:00Z"}}`, []string{`{"a":"2026-05-01T00:00:00Z"}`}, nil},
+		{`[["a","starts_with","a"]]`, []string{`{"a":"a"}`, `{"a":"` + long + `"}`}, []string{`{"a":"A"}`}},
+		{`[["a","starts_with","2026-04"]]`, []string{`{"a":"2026-05-01T00:00:00+01:00"}`}, []string{`{"a":2026}`}},
+		{`[["a","starts_with","2026-05-01T00:00:00Z"]]`, []string{`{"a":"2026-05-01T00:00:00Z"}`}, nil},
 	} {
-		filter := must.Value(ParseFilter(c.where, lenient))(t)
+		filter := must.Value(ParseFilter(c.where, coord.TermFormat1))(t)
 		var d Document
 		for i, value := range slices.Concat(c.yes, c.no) {
-			if got := d.Read([]byte(value), filter.Fields()) && filter.Matches(&d); got != (i < len(c.yes)) {
+			if got := d.Read([]byte(value), filter.Fields()) && filter.Judge(&d).Unmet == nil; got != (i < len(c.yes)) {
 				t.Errorf("%.60s matches %.60s: %t", c.where, value, got)
 			}
 		}
@@ -204,18 +199,13 @@ func TestFilterRefusesWhatCouldBeMisread(t *testing.T) {
 		{`null`, "no valid JSON list"},
 		{`{"a":1} {}`, "no valid JSON list"},
 		{`{"a":1,"\u0061":2}`, `"a" twice`},
-		{`{"a":{"<":1,"<":2}}`, `"a" has "<" twice`},
-		{`{"a":{}}`, `"a" has no condition`},
-		{`{"a":{"$gt":1}}`, `"$gt" of the field "a" is unknown`},
+		{`[["a","$gt",1]]`, `"$gt" of the field "a" is unknown`},
 		{`{"a":[1]}`, "object or array"},
-		{`{"a":{"in":[{}]}}`, "object or array"},
-		{`{"a":{"in":1}}`, "no array"},
+		{`[["a","in",[{}]]]`, "object or array"},
+		{`[["a","in",1]]`, "no array"},
 		{`{"a":1e1000}`, "outsized"},
-		{`{"a":{"starts_with":1}}`, "no text"},
-		{`{"a":{"<":"` + strings.Repeat("a", 257) + `"}}`, "too long"},
-		{`{"a":{"<":"2026-05-01T12:00:00"}}`, "without a zone"},
-		{`{"a":{"<":"2026-05-01T12:00"}}`, "without a zone"},
-		{`{"a":{"<":"2026-05-01T12:00:00+2"}}`, "RFC 3339"},
+		{`[["a","starts_with",1]]`, "no text"},
+		{`[["a","<","` + strings.Repeat("a", 257) + `"]]`, "too long"},
 		{`{"a[].b[]":1}`, "malformed"},
 		{`{"a[].b[].c":1}`, "malformed"},
 		{`{"a[]b":1}`, "malformed"},
@@ -224,26 +214,30 @@ func TestFilterRefusesWhatCouldBeMisread(t *testing.T) {
 		{`{"":1}`, "malformed"},
 		{many + "}", "more than 64 conditions"},
 	} {
-		_, err := ParseFilter(c[0], lenient)
+		_, err := ParseFilter(c[0], newest)
 		wantRefusal(t, c[0], err, c[1])
 	}
 }
 
 func FuzzFilter(f *testing.F) {
-	f.Add(`{"a.b[]":{"in":[1,"x"],"<":3},"a":{"!=":null}}`, []byte(`{"a":{"b":[1,{}]}}`))
+	f.Add(`[["a.b[]","in",[1,"x"]],["a.b[]","<",3],["a","!=",null,"nullable"]]`, []byte(`{"a":{"b":[1,{}]}}`))
 	f.Add(`[{"or":[[["a[\"b\"]","some",[["[nocase]","contains","X"]]]]]}]`, []byte(`{"a":{"b":[1,"x"]}}`))
 	f.Fuzz(func(t *testing.T, where string, value []byte) {
-		filter, err := ParseFilter(where, lenient)
+		filter, err := ParseFilter(where, newest)
 		if err != nil {
 			wantRefusal(t, where, err, "want")
 		}
-		var d Document
+		d := Document{ForChange: true}
 		isObject := d.Read(value, filter.Fields())
 		if isObject != (json.Valid(value) && bytes.TrimSpace(value)[0] == '{') {
 			t.Fatalf("%q is an object: %t", value, isObject)
 		}
-		if isObject {
-			filter.Matches(&d)
+		if !isObject {
+			return
+		}
+		d.Format = newest
+		if misfit := filter.Judge(&d).Misfit; misfit != nil && !strings.Contains(misfit.String(), "want") {
+			t.Fatalf("the misfit has no remedy: %s", misfit)
 		}
 	})
 }
@@ -289,6 +283,18 @@ func TestOrdersAndUniqueIndexesRefuseFieldsInArrays(t *testing.T) {
 	fields := []string{"items[].sku"}
 	wantRefusal(t, fields, CheckOrder(fields), "several values for one key")
 	wantRefusal(t, fields, CheckUnique(&coord.Index{Tenants: "*", Fields: fields}), "several values for one key")
+}
+
+func TestFieldsThatNobodyHasAreRefused(t *testing.T) {
+	for field, want := range map[string]string{
+		"priority,due": "has a comma", "a.b, c": "has a comma", "due ASC": "has a direction", "+due": "has a direction",
+	} {
+		wantRefusal(t, field, CheckOrder([]string{field}), want)
+	}
+	joined := []string{"country,city"}
+	wantRefusal(t, joined, CheckGroups(joined), "has a comma")
+	wantRefusal(t, joined, CheckMeasures(nil, nil, nil, joined), "has a comma")
+	must.Succeed(t, CheckOrder([]string{`["a,b"]`, `["+1"]`, `reactions.+1`}))
 }
 
 func TestJoinedTermsCanBeSplit(t *testing.T) {

@@ -22,26 +22,13 @@ const (
 
 const whereExample = `[["status", "=", "open"], ["cents", ">", 5000]]`
 
-// Dialect is how a cluster reads conditions.
-type Dialect struct {
-	Format coord.TermFormat
-	// Lenient lets the object form have operators and null, as programs do before coord.ClusterVersion8.
-	// No server can tell those from a visitor's JSON that a program has put in the place of a value.
-	Lenient bool
-}
-
-// DialectOf returns the dialect of a cluster with a topology.
-func DialectOf(t *coord.Topology) Dialect {
-	return Dialect{Format: t.TermFormat, Lenient: t.ClusterVersion() < coord.ClusterVersion8}
-}
-
 // ParseFilter reads a JSON list of conditions. Only its position makes a text an operator, so no value can become one:
 //
 //	[["cents", ">=", 5000], {"or": [[["note", "=", null, "nullable"]], [["items", "some", [["sku", "=", "a"]]]]]}]
 //
 // It also reads an object that maps each field to a text, a number or a boolean. An empty text has no conditions.
 // An error wraps coord.ErrInvalidRequest. It names the field, but never a value.
-func ParseFilter(where string, dialect Dialect) (Filter, error) {
+func ParseFilter(where string, format coord.TermFormat) (Filter, error) {
 	if where == "" {
 		return nil, nil
 	}
@@ -54,7 +41,7 @@ func ParseFilter(where string, dialect Dialect) (Filter, error) {
 	}
 
 	p := filterParser{
-		Decoder: jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true)), Dialect: dialect,
+		Decoder: jsontext.NewDecoder(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true)), format: format,
 	}
 	if text.Kind() == '{' {
 		return p.readObjectForm()
@@ -65,7 +52,7 @@ func ParseFilter(where string, dialect Dialect) (Filter, error) {
 // filterParser reads a text whose syntax has been checked, so its decoder cannot fail.
 type filterParser struct {
 	*jsontext.Decoder
-	Dialect
+	format     coord.TermFormat
 	conditions int
 	sawNull    bool // sawNull is set if the last condition compares with null.
 }
@@ -133,8 +120,9 @@ func (p *filterParser) readList(s scope) (filter Filter, err error) {
 		}
 		filter = append(filter, c)
 	}
-	if len(filter) == 0 {
-		return nil, p.count()
+	if len(filter) == 0 && s.level > 1 {
+		// A list of permissions that is empty by mistake would show every key.
+		return nil, invalid(`where: an alternative of "or", or the list of "some", has no condition, want at least one`)
 	}
 	filter.sort()
 	return filter, nil
@@ -233,7 +221,7 @@ func (c *Condition) refuse(reason error) error {
 
 // readValue reads the value that follows an operator.
 func (p *filterParser) readValue(c *Condition) (err error) {
-	how := comparison{p.Format, strings.HasSuffix(c.Field, foldMark)}
+	how := comparison{p.format, strings.HasSuffix(c.Field, foldMark)}
 	p.sawNull = p.PeekKind() == 'n'
 	switch c.Operator {
 	case "=", "!=":
@@ -242,13 +230,15 @@ func (p *filterParser) readValue(c *Condition) (err error) {
 		c.Terms, err = p.readAlternatives(how)
 		c.isVoid = c.IsNegation() && len(c.Terms) == 0
 	case "<", "<=", ">", ">=":
-		c.Terms, err = how.boundedBy(c.Operator, p.next())
+		bound := p.next()
+		c.Terms, err = how.boundedBy(c.Operator, bound)
+		c.boundsTime = bound.Kind() == '"' && isTime(Unquote(bound), p.format)
 	case "starts_with":
-		text := p.next()
-		c.Terms, err = how.startingWith(text)
-		c.isVoid = string(text) == `""`
+		err = how.setBeginning(c, p.next())
 	case "contains", "ends_with":
 		c.part, err = how.part(p.next())
+		c.readsText = true
+		c.types = 1 << typeText
 		c.isVoid = len(c.part) == 0
 	default:
 		err = errors.New("is unknown, want =, !=, <, <=, >, >=, in, not_in, starts_with, ends_with, contains or some")
@@ -256,8 +246,20 @@ func (p *filterParser) readValue(c *Condition) (err error) {
 	if err != nil {
 		return c.refuse(err)
 	}
+	if p.sawNull && IsArray(c.Field) {
+		return c.refuse(errNullElement)
+	}
+
+	for _, terms := range c.Terms {
+		c.types |= typeOf(terms.Low)
+	}
 	return p.count()
 }
+
+// Some users mean by this that an element is null, and others that the array is missing or empty.
+var errNullElement = errors.New(`compares elements with null; want "some" for such an element, as in ` +
+	`["items", "some", [["price", "=", null, "nullable"]]], ` +
+	`or the array itself, as in ["items", "=", null, "nullable"]`)
 
 func (p *filterParser) readAlternatives(how comparison) (terms []coord.Interval, err error) {
 	if p.PeekKind() != '[' {
@@ -275,7 +277,7 @@ func (p *filterParser) readAlternatives(how comparison) (terms []coord.Interval,
 	return slices.Compact(terms), nil
 }
 
-// readObjectForm reads an object that maps each field to a value, or if Lenient to operators and their values.
+// readObjectForm reads an object that maps each field to a value.
 func (p *filterParser) readObjectForm() (filter Filter, err error) {
 	for range p.items() {
 		field, _ := p.nextText()
@@ -287,47 +289,18 @@ func (p *filterParser) readObjectForm() (filter Filter, err error) {
 			return nil, invalid("where has the field %q twice, want a list of conditions, such as %s",
 				field, whereExample)
 		}
-
-		conditions, err := p.readMember(field)
-		if err != nil {
-			return nil, err
+		if kind := p.PeekKind(); kind == '{' || kind == 'n' {
+			return nil, invalid(`where: the field %q has an object or null, which a visitor could have sent as a `+
+				`value; want a list of conditions, such as [[%[1]q, ">", 5]] or [[%[1]q, "=", null, "nullable"]]`,
+				field)
 		}
-		filter = append(filter, conditions...)
-	}
-	filter.sort()
-	return filter, nil
-}
 
-// readMember reads the value of a field in the object form.
-func (p *filterParser) readMember(field string) (filter Filter, _ error) {
-	kind := p.PeekKind()
-	if !p.Lenient && (kind == '{' || kind == 'n') {
-		return nil, invalid(`where: the field %q has an object or null, which a visitor could have sent as a value; `+
-			`want a list of conditions, such as [[%[1]q, ">", 5]] or [[%[1]q, "=", null, "nullable"]]. `+
-			"If a client has built the object for you, upgrade that client", field)
-	}
-	if kind != '{' {
-		filter = Filter{{Field: field, Operator: "="}}
-		return filter, p.readValue(&filter[0])
-	}
-
-	for range p.items() {
-		c := Condition{Field: field}
-		c.Operator, _ = p.nextText()
-		switch {
-		case slices.ContainsFunc(filter, func(earlier Condition) bool { return earlier.Operator == c.Operator }):
-			return nil, invalid(`where: the field %q has %q twice, want it once`, field, c.Operator)
-		case c.readsText() || c.Operator == "not_in" || c.Operator == "some":
-			return nil, c.refuse(fmt.Errorf("is in an object, want a list of conditions, such as %s", whereExample))
-		}
+		c := Condition{Field: field, Operator: "="}
 		if err := p.readValue(&c); err != nil {
 			return nil, err
 		}
 		filter = append(filter, c)
 	}
-	if len(filter) == 0 {
-		return nil, invalid("where: the field %q has no condition, want a value, or a list such as %s",
-			field, whereExample)
-	}
+	filter.sort()
 	return filter, nil
 }

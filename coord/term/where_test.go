@@ -17,13 +17,13 @@ type matching struct {
 	yes, no []string
 }
 
-func expectMatches(t *testing.T, dialect Dialect, cases ...matching) {
+func expectMatches(t *testing.T, format coord.TermFormat, cases ...matching) {
 	t.Helper()
-	d := Document{Format: dialect.Format}
+	d := Document{Format: format}
 	for _, c := range cases {
-		filter := must.Value(ParseFilter(c.where, dialect))(t)
+		filter := must.Value(ParseFilter(c.where, format))(t)
 		for i, value := range slices.Concat(c.yes, c.no) {
-			if got := d.Read([]byte(value), filter.Fields()) && filter.Matches(&d); got != (i < len(c.yes)) {
+			if got := d.Read([]byte(value), filter.Fields()) && filter.Judge(&d).Unmet == nil; got != (i < len(c.yes)) {
 				t.Errorf("%.80s matches %.80s: %t", c.where, value, got)
 			}
 		}
@@ -76,7 +76,7 @@ func TestSomeNeedsOneElementForAllConditions(t *testing.T) {
 		matching{`[["a","some",[["",">",3],["","<",9]]]]`, ofA(`[1,5]`), ofA(`[1,10]`, `5`, `[[5]]`)},
 		matching{`[["a","some",[["[nocase]","=","go"]]]]`, ofA(`["x","Go"]`), ofA(`"go"`)},
 		matching{`[["a","some",[["b","!=",1]]]]`, ofA(`[{"b":1},{}]`), ofA(`[{"b":1}]`, `[]`)},
-		matching{`[["a","some",[]]]`, ofA(`[null]`), ofA(`[]`, `{}`)},
+		matching{`[["a","some",[["b","=",null,"nullable"]]]]`, ofA(`[{}]`, `[1]`), ofA(`[]`, `{}`, `[{"b":0}]`)},
 		matching{`[["a","some",[["","some",[["","=",1]]]]]]`, ofA(`[[2],[3,1]]`), ofA(`[1]`)},
 		matching{`[["a","some",[["b[]","=",1],["c","=",1]]]]`, ofA(`[{"b":[1]},{"b":[2,1],"c":1}]`), ofA(`[{"c":1}]`)},
 	)
@@ -120,7 +120,7 @@ func TestOnlySomeConditionsNarrowAnIndex(t *testing.T) {
 		`["a","=",1]`: true, `["a","<",1]`: true, `["a[nocase]","starts_with","x"]`: true,
 		in(coord.MaxAlternatives): true, in(coord.MaxAlternatives + 1): false,
 		`["a","!=",1]`: false, `["a","not_in",[1]]`: false, `["a","contains","x"]`: false,
-		`["a","ends_with","x"]`: false, `["a","some",[]]`: false, `{"or":[[["a","=",1]]]}`: false,
+		`["a","ends_with","x"]`: false, `["a","some",[["","=",1]]]`: false, `{"or":[[["a","=",1]]]}`: false,
 	} {
 		if filter := must.Value(ParseFilter("["+condition+"]", newest))(t); filter[0].Narrows() != want {
 			t.Errorf("%.40s narrows: %t", condition, !want)
@@ -181,7 +181,7 @@ func TestMalformedListsAreRefused(t *testing.T) {
 		{`[["a","=",1,"nullable",2]]`, "malformed condition"},
 		{`[{"a":1}]`, "malformed condition"},
 		{`[{}]`, "malformed condition"},
-		{`[{"or":[],"or":[[]]}]`, "malformed condition"},
+		{`[{"or":[],"or":[]}]`, "malformed condition"},
 		{`[{"or":[{"a":1}]}]`, "no list of conditions"},
 		{`[["a","some",1]]`, "no list of conditions"},
 		{`[["a[]","some",[]]]`, "needs the array itself"},
@@ -190,33 +190,16 @@ func TestMalformedListsAreRefused(t *testing.T) {
 		{`[["a","in",[1,null]]]`, `"nullable"`},
 		{`{"a":{">":1}}`, `such as [["a", ">", 5]]`},
 		{nest(maxLevels + 1), "more than 4 levels"},
-		{`[{"or":[` + strings.Repeat(`[],`, maxConditions) + `[]]}]`, "more than 64 conditions"},
+		{`[` + strings.Repeat(`{"or":[]},`, maxConditions) + `{"or":[]}]`, "more than 64 conditions"},
+		{`[{"or":[[["a","=",1]],[]]}]`, "has no condition"},
+		{`[["a","some",[]]]`, "has no condition"},
+		{`[["a[]","=",null,"nullable"]]`, `want "some"`},
+		{`[["a[].b","!=",null,"nullable"]]`, `want "some"`},
+		{`[["a","some",[["b[]","not_in",[1,null],"nullable"]]]]`, `want "some"`},
 	} {
 		_, err := ParseFilter(c[0], newest)
 		wantRefusal(t, c[0], err, c[1])
 	}
-}
-
-func TestTheObjectFormHasOperatorsOnlyUntilTheUpgradeIsFinished(t *testing.T) {
-	for version, isAccepted := range map[coord.ClusterVersion]bool{7: true, coord.ClusterVersion8: false} {
-		dialect := DialectOf(&coord.Topology{Epoch: version.FirstEpoch()})
-		for _, where := range []string{`{"a":{">":1}}`, `{"a":null}`} {
-			if _, err := ParseFilter(where, dialect); (err == nil) != isAccepted {
-				t.Errorf("at version %d, %s gives %v", version, where, err)
-			}
-		}
-		must.Value(ParseFilter(`{"a":"x","b":1,"c":true}`, dialect))(t)
-		_, err := ParseFilter(`{"a":{"contains":"x"}}`, dialect)
-		wantRefusal(t, version, err, "want a list")
-	}
-}
-
-func TestARefusedOperatorHasAdviceForOwnJSONAndForOldClients(t *testing.T) {
-	dialect := DialectOf(&coord.Topology{Epoch: coord.ClusterVersion8.FirstEpoch()})
-	const where = `{"left":{">":0}}`
-	_, err := ParseFilter(where, dialect)
-	wantRefusal(t, where, err, `such as [["left", ">", 5]]`)
-	wantRefusal(t, where, err, "upgrade that client")
 }
 
 func TestFurtherReadingsAndFoldingsAreSpent(t *testing.T) {
@@ -236,7 +219,7 @@ func TestFurtherReadingsAndFoldingsAreSpent(t *testing.T) {
 			spent += bytes
 			return nil
 		}}
-		if !d.Read(value, filter.Fields()) || !filter.Matches(&d) || (spent+size/2)/size != want {
+		if !d.Read(value, filter.Fields()) || filter.Judge(&d).Unmet != nil || (spent+size/2)/size != want {
 			t.Errorf("%s spends %d bytes, want about %d", where, spent, want*size)
 		}
 	}
@@ -250,7 +233,7 @@ func TestAFailureToSpendEndsTheTests(t *testing.T) {
 		return coord.ErrTransactionLimit
 	}}
 	d.Read([]byte(`{"a":["x","x","y"]}`), filter.Fields())
-	if filter.Matches(&d) || calls != 1 || !errors.Is(d.Err(), coord.ErrTransactionLimit) {
+	if filter.Judge(&d).Unmet == nil || calls != 1 || !errors.Is(d.Err(), coord.ErrTransactionLimit) {
 		t.Errorf("got %v after %d calls", d.Err(), calls)
 	}
 }
@@ -260,12 +243,12 @@ func TestFormat2ReadsMoreTimesAndSkipsAMark(t *testing.T) {
 	spelled := ofA(`"2026-05-01 12:00:00Z"`, `"2026-05-01 14:00:00.0+02"`, `"2026-05-01T09:30:00-0230"`)
 	spelled = append(spelled, "\uFEFF"+`{"a":"2026-05-01T12:00:00Z"}`)
 	texts := ofA(`"2026-05-01 12:00:00"`, `"2026-05-01_12:00:00Z"`, `"2026-05-01 12:00:00 +00"`)
-	expectMatches(t, newest, matching{noon, spelled, texts})
-	expectMatches(t, Dialect{}, matching{noon, nil, spelled})
+	expectMatches(t, coord.TermFormat2, matching{noon, spelled, texts})
+	expectMatches(t, coord.TermFormat1, matching{noon, nil, spelled})
 
 	const bound = `[["a",">=","2026-05-01 14:00:00+0200"]]`
 	expectMatches(t, newest, matching{bound, spelled, ofA(`"2026-05-01T11:59:59Z"`)})
-	_, err := ParseFilter(bound, Dialect{})
+	_, err := ParseFilter(bound, coord.TermFormat1)
 	wantRefusal(t, bound, err, "rebuilt its indexes")
 }
 

@@ -83,8 +83,8 @@ type Group struct {
 // Aggregate returns the groups of the keys that match at one moment, in the order of their values. It visits each key.
 //
 // The result is whole, so q must have no Limit or Offset. Aggregate fails with ErrNotANumber if a field of Sum has
-// anything but a number or null, and with ErrInvalidRequest if one of By has an object or an array, or beyond 10,000
-// groups.
+// anything but a number or null, with ErrNotComparable if a field without [] has an array, and with
+// ErrInvalidRequest if one of By has an object, or beyond 10,000 groups.
 func (c *Client) Aggregate(ctx context.Context, a Aggregation, q Query) ([]Group, error) {
 	if q.Limit != 0 || q.Offset != 0 {
 		return nil, invalid(false, "the query for groups has a Limit or an Offset, want neither")

@@ -64,7 +64,8 @@ var (
 	ErrIndexBuilding = errors.New("index building")
 	// ErrQueryTooCostly means that a query would visit more entries than its MaxVisited.
 	ErrQueryTooCostly = errors.New("query too costly")
-	// ErrNotComparable means that a write has a value that a unique index cannot compare, such as invalid JSON.
+	// ErrNotComparable means that a unique index, a change or an aggregate cannot compare a value, such as an array in
+	// a field without [].
 	ErrNotComparable = errors.New("not comparable")
 	// ErrRecordNotKept means that a patch has taken effect, but that its retry cannot return the document, which was
 	// too large to be remembered. Read Error.Key instead.

@@ -4020,15 +4020,12 @@ type ListKeysResponse struct {
 	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"` // empty on the last page
 	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the storage nodes have
 	// built their index. A client that has asked for a range must then fail.
-	Ordered  bool            `protobuf:"varint,3,opt,name=ordered,proto3" json:"ordered,omitempty"`
-	Values   []*ScannedValue `protobuf:"bytes,4,rep,name=values,proto3" json:"values,omitempty"`     // With include_values, each key has one entry. Large values make a page shorter.
-	Prefixes []string        `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"` // the folders that have a live key, each with its delimiter, in the listing's order
-	Metadata []*KeyMetadata  `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty"` // With include_metadata, each key has one entry.
-	// These two fields repeat those of the request. The Go client of the previous release fails without them.
-	Delimiter     string `protobuf:"bytes,7,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
-	After         string `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
-	Group         string `protobuf:"bytes,9,opt,name=group,proto3" json:"group,omitempty"`                                 // as in PipelineResponse
-	PartitionBy   string `protobuf:"bytes,10,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // as in PipelineAnswer
+	Ordered       bool            `protobuf:"varint,3,opt,name=ordered,proto3" json:"ordered,omitempty"`
+	Values        []*ScannedValue `protobuf:"bytes,4,rep,name=values,proto3" json:"values,omitempty"`                               // With include_values, each key has one entry. Large values make a page shorter.
+	Prefixes      []string        `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"`                           // the folders that have a live key, each with its delimiter, in the listing's order
+	Metadata      []*KeyMetadata  `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty"`                           // With include_metadata, each key has one entry.
+	Group         string          `protobuf:"bytes,9,opt,name=group,proto3" json:"group,omitempty"`                                 // as in PipelineResponse
+	PartitionBy   string          `protobuf:"bytes,10,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // as in PipelineAnswer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4103,20 +4100,6 @@ func (x *ListKeysResponse) GetMetadata() []*KeyMetadata {
 		return x.Metadata
 	}
 	return nil
-}
-
-func (x *ListKeysResponse) GetDelimiter() string {
-	if x != nil {
-		return x.Delimiter
-	}
-	return ""
-}
-
-func (x *ListKeysResponse) GetAfter() string {
-	if x != nil {
-		return x.After
-	}
-	return ""
 }
 
 func (x *ListKeysResponse) GetGroup() string {
@@ -6032,11 +6015,9 @@ type ScanKeysResponse struct {
 	// The listing is ordered by name, and obeys start, end and reverse. The field is false until the storage nodes have
 	// built their index. A client that has asked for a range must then fail.
 	Ordered bool `protobuf:"varint,4,opt,name=ordered,proto3" json:"ordered,omitempty"`
-	// These four fields are as in ListKeysResponse.
+	// These two fields are as in ListKeysResponse.
 	Prefixes      []string       `protobuf:"bytes,5,rep,name=prefixes,proto3" json:"prefixes,omitempty"`
 	Metadata      []*KeyMetadata `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty"`
-	Delimiter     string         `protobuf:"bytes,7,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
-	After         string         `protobuf:"bytes,8,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6111,20 +6092,6 @@ func (x *ScanKeysResponse) GetMetadata() []*KeyMetadata {
 		return x.Metadata
 	}
 	return nil
-}
-
-func (x *ScanKeysResponse) GetDelimiter() string {
-	if x != nil {
-		return x.Delimiter
-	}
-	return ""
-}
-
-func (x *ScanKeysResponse) GetAfter() string {
-	if x != nil {
-		return x.After
-	}
-	return ""
 }
 
 type WatchKeysRequest struct {
@@ -8120,7 +8087,7 @@ type SetTenantRequest struct {
 	Frozen   *bool                  `protobuf:"varint,2,opt,name=frozen,proto3,oneof" json:"frozen,omitempty"`
 	Audit    *bool                  `protobuf:"varint,3,opt,name=audit,proto3,oneof" json:"audit,omitempty"`
 	// A closed tenant refuses requests for its keys and leases, unless their token has the role admin. The call returns
-	// once no refused caller's write can succeed any more. This field and the next two need cluster version 8.
+	// once no refused caller's write can succeed any more.
 	Closed        *bool         `protobuf:"varint,4,opt,name=closed,proto3,oneof" json:"closed,omitempty"`
 	Restore       *RestoreState `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`                // replaces the whole state
 	Undone        *UndonePeriod `protobuf:"bytes,6,opt,name=undone,proto3" json:"undone,omitempty"`                  // an undo adds it; it is remembered for as long as an idempotency record
@@ -12806,7 +12773,7 @@ type ExportVersionsRequest struct {
 	Keyspace       string                `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                    // of GetTenant; with another one the tenant counts as not found. Empty: any
 	Snapshot       []byte                `protobuf:"bytes,8,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                    // The snapshot comes from BeginBackup. Without one, the current keys are read.
 	Verdicts       []*TransactionVerdict `protobuf:"bytes,9,rep,name=verdicts,proto3" json:"verdicts,omitempty"`                    // With resume_token, these are all verdicts of the tenant's export so far.
-	// Also send the internal keys that hold the records of explicit idempotency keys. It needs cluster version 8.
+	// Also send the internal keys that hold the records of explicit idempotency keys.
 	IncludeRecords bool `protobuf:"varint,10,opt,name=include_records,json=includeRecords,proto3" json:"include_records,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -13258,7 +13225,7 @@ type UndoChangesRequest struct {
 	Changes       []*UndoChange          `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`                                // at most 1000, of different keys
 	Plan          bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                                     // change nothing, and return what would happen
 	WithContents  bool                   `protobuf:"varint,5,opt,name=with_contents,json=withContents,proto3" json:"with_contents,omitempty"` // also return what the keys hold now; needs plan, and at most 32 changes
-	Transaction   *UndoTransaction       `protobuf:"bytes,6,opt,name=transaction,proto3" json:"transaction,omitempty"`                        // change all keys at one moment; excludes plan, and needs cluster version 8
+	Transaction   *UndoTransaction       `protobuf:"bytes,6,opt,name=transaction,proto3" json:"transaction,omitempty"`                        // change all keys at one moment; excludes plan
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13903,19 +13870,17 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\"\n" +
 	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\x12\x1d\n" +
 	"\n" +
-	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xee\x02\n" +
+	"updated_at\x18\x04 \x01(\x03R\tupdatedAt\"\xd8\x02\n" +
 	"\x10ListKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x18\n" +
 	"\aordered\x18\x03 \x01(\bR\aordered\x12;\n" +
 	"\x06values\x18\x04 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\x12\x1a\n" +
 	"\bprefixes\x18\x05 \x03(\tR\bprefixes\x12>\n" +
-	"\bmetadata\x18\x06 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadata\x12\x1c\n" +
-	"\tdelimiter\x18\a \x01(\tR\tdelimiter\x12\x14\n" +
-	"\x05after\x18\b \x01(\tR\x05after\x12\x14\n" +
+	"\bmetadata\x18\x06 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadata\x12\x14\n" +
 	"\x05group\x18\t \x01(\tR\x05group\x12!\n" +
 	"\fpartition_by\x18\n" +
-	" \x01(\tR\vpartitionBy\"\xdd\x04\n" +
+	" \x01(\tR\vpartitionByJ\x04\b\a\x10\bJ\x04\b\b\x10\tR\tdelimiterR\x05after\"\xdd\x04\n" +
 	"\x10QueryKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x14\n" +
@@ -14091,16 +14056,14 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\"\n" +
 	"\rexpires_at_ms\x18\x03 \x01(\x03R\vexpiresAtMs\x12\x12\n" +
-	"\x04type\x18\x04 \x01(\tR\x04type\"\xb0\x02\n" +
+	"\x04type\x18\x04 \x01(\tR\x04type\"\x9a\x02\n" +
 	"\x10ScanKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12;\n" +
 	"\x06values\x18\x03 \x03(\v2#.pairdb.coordinator.v1.ScannedValueR\x06values\x12\x18\n" +
 	"\aordered\x18\x04 \x01(\bR\aordered\x12\x1a\n" +
 	"\bprefixes\x18\x05 \x03(\tR\bprefixes\x12>\n" +
-	"\bmetadata\x18\x06 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadata\x12\x1c\n" +
-	"\tdelimiter\x18\a \x01(\tR\tdelimiter\x12\x14\n" +
-	"\x05after\x18\b \x01(\tR\x05after\"\xac\x01\n" +
+	"\bmetadata\x18\x06 \x03(\v2\".pairdb.coordinator.v1.KeyMetadataR\bmetadataJ\x04\b\a\x10\bJ\x04\b\b\x10\tR\tdelimiterR\x05after\"\xac\x01\n" +
 	"\x10WatchKeysRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12!\n" +

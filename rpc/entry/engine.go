@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/term"
 )
 
 // Engine holds the parts of the engine that execute the requests which a Gate has admitted.
@@ -30,8 +29,8 @@ type Engine struct {
 	Query func(context.Context, coord.Meter, coord.QueryRequest) (coord.QueryPage, error)
 	// Indexes returns the definitions of the secondary indexes. It never waits, and may be nil.
 	Indexes func() []coord.Index
-	// Dialect returns how the cluster reads conditions. It never waits, and may be nil.
-	Dialect func() term.Dialect
+	// TermFormat returns how the cluster compares values. It never waits, and may be nil.
+	TermFormat func() coord.TermFormat
 	// Watch passes changed keys to send until ctx ends.
 	Watch func(ctx context.Context, m coord.Meter, req coord.WatchRequest, send func(coord.WatchUpdate) error) error
 	// WatchTenants is like Watch for many tenants. It calls send concurrently for different tenants, and takes an error
@@ -98,12 +97,12 @@ func (g *Gate) TimeMs() int64 {
 	return 0
 }
 
-// Dialect returns how the cluster reads conditions and documents now.
-func (g *Gate) Dialect() term.Dialect {
-	if e := g.engine(); e != nil && e.Dialect != nil {
-		return e.Dialect()
+// TermFormat returns how the cluster compares values now.
+func (g *Gate) TermFormat() coord.TermFormat {
+	if e := g.engine(); e != nil && e.TermFormat != nil {
+		return e.TermFormat()
 	}
-	return term.Dialect{}
+	return coord.NewestTermFormat
 }
 
 // indexes returns the definitions of the secondary indexes.

@@ -7,17 +7,16 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
 
 // PatchStep validates a patch in a transaction, and returns the function that applies it, and keeps the key's expiry.
 // The function responds with an error or with patch.Sums. It spends budget, which must be the transaction's.
-func PatchStep(key, text string, dialect term.Dialect, budget *coord.Budget) (coord.UpdateFunc, error) {
+func PatchStep(key, text string, format coord.TermFormat, budget *coord.Budget) (coord.UpdateFunc, error) {
 	// Only the text is kept. A parsed patch can be 60 times as large, and no limit of the tenant would count that
 	// memory while the transaction waits.
-	_, malformed := patch.Parse(text, dialect)
+	_, malformed := patch.Parse(text, format)
 	return func(found coord.State, _ time.Time) (coord.Mutation, any) {
 		// The error has no value. A receipt would keep a copy of it, and error messages end up in logs.
 		refused := func(kind error, why string) (coord.Mutation, any) {
@@ -28,7 +27,7 @@ func PatchStep(key, text string, dialect term.Dialect, budget *coord.Budget) (co
 			return refused(patch.ErrWrongType, "the value is a "+found.Type.String()+", want a JSON object")
 		}
 
-		changed, sums, err := applyPatch(text, dialect, &found, budget)
+		changed, sums, err := applyPatch(text, format, &found, budget)
 		if refusal, ok := errors.AsType[*patch.Refusal](err); ok {
 			return refused(refusalKind(refusal), refusal.Text)
 		}
@@ -44,12 +43,12 @@ func PatchStep(key, text string, dialect term.Dialect, budget *coord.Budget) (co
 
 // applyPatch applies the text of a patch to a key. Parsing the text spends budget too.
 func applyPatch(
-	text string, dialect term.Dialect, found *coord.State, budget *coord.Budget,
+	text string, format coord.TermFormat, found *coord.State, budget *coord.Budget,
 ) ([]byte, patch.Sums, error) {
 	if err := budget.Spend(len(text)); err != nil {
 		return nil, nil, err
 	}
-	p, err := patch.Parse(text, dialect)
+	p, err := patch.Parse(text, format)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -59,13 +58,15 @@ func applyPatch(
 	return p.Apply(found.Value, budget)
 }
 
-// refusalKind returns the error of storedErrors for a refused patch.
+// refusalKind returns the error of a refused patch. All but coord.ErrNotComparable are among storedErrors.
 func refusalKind(r *patch.Refusal) error {
 	switch r.Kind {
 	case patch.ErrUnmet:
 		return errConditionNotMet
 	case patch.ErrOutsized:
 		return errOutOfBounds
+	case coord.ErrNotComparable:
+		return r.Kind
 	}
 	return patch.ErrWrongType
 }

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
 
@@ -28,7 +27,7 @@ func TestWaitingPatchesHoldOnlyTheirText(t *testing.T) {
 	steps := make([]coord.UpdateFunc, 100)
 	for i := range steps {
 		var err error
-		steps[i], err = PatchStep("k", text, term.Dialect{}, nil)
+		steps[i], err = PatchStep("k", text, coord.NewestTermFormat, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,7 +45,7 @@ func TestPatchSpendsItsText(t *testing.T) {
 		return nil
 	}}
 	text := `{"remove":["a"]` + strings.Repeat(" ", coord.CheapBytes) + `}`
-	update, err := PatchStep("k", text, term.Dialect{}, &budget)
+	update, err := PatchStep("k", text, coord.NewestTermFormat, &budget)
 	if err != nil {
 		t.Fatal(err)
 	}

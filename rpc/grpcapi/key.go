@@ -139,7 +139,7 @@ func (s *service) ListKeys(
 	if err != nil {
 		return nil, err
 	}
-	response := listResponse(&r, &page, next)
+	response := listResponse(&page, next)
 	response.Group, response.PartitionBy = s.routingHints(req.TenantId)
 	return response, nil
 }
@@ -155,10 +155,10 @@ func keysOf(req *coordinatorpb.ListKeysRequest) listing.Range {
 	return r
 }
 
-func listResponse(r *listing.Range, page *coord.KeysPage, next string) *coordinatorpb.ListKeysResponse {
+func listResponse(page *coord.KeysPage, next string) *coordinatorpb.ListKeysResponse {
 	return &coordinatorpb.ListKeysResponse{
 		Keys: page.Keys, Values: valuesOf(page), NextPageToken: next, Ordered: page.Ordered,
-		Prefixes: page.Prefixes, Metadata: metadataOf(page), Delimiter: r.Delimiter, After: r.After,
+		Prefixes: page.Prefixes, Metadata: metadataOf(page),
 	}
 }
 
@@ -173,7 +173,7 @@ func (s *service) ScanKeys(
 	return s.gate.Listings.Scan(stream.Context(), r, func(page coord.KeysPage, next string) error {
 		return stream.Send(&coordinatorpb.ScanKeysResponse{
 			Keys: page.Keys, Values: valuesOf(&page), ResumeToken: next, Ordered: page.Ordered,
-			Prefixes: page.Prefixes, Metadata: metadataOf(&page), Delimiter: r.Delimiter, After: r.After,
+			Prefixes: page.Prefixes, Metadata: metadataOf(&page),
 		})
 	})
 }

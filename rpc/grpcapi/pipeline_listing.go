@@ -89,6 +89,6 @@ func (o *pipelined) endListing() {
 	case l.Query != nil:
 		o.matches = queryResponse(&l.Page)
 	default:
-		o.page = listResponse(&l.Range, &l.Page.KeysPage, l.Page.NextToken)
+		o.page = listResponse(&l.Page.KeysPage, l.Page.NextToken)
 	}
 }

@@ -21,7 +21,7 @@ func pageMessage[Request any](_ Request, page coord.ScanPage) *storagepb.ScanRes
 		OldestUnlisted: int64(page.OldestUnlisted), Visited: uint32(page.Visited), ReadBytes: page.ReadBytes,
 		Digest: uint64(page.Digest), NewestGap: momentMessage(page.NewestGap),
 		Marks: convert.Each(page.Opaque, opaqueKeyMessage), MoreMarks: page.MoreOpaque, Quiet: int64(page.Quiet),
-		SummaryItems: uint32(page.Summary.Items), SummaryFirstEnd: page.Summary.FirstEnd,
+		SummaryItems: uint32(page.Summary.Items), SummaryFirstEnd: page.Summary.FirstEnd, HasArrayMarks: page.HasMarks,
 	}
 
 	resp.Items = make([]*storagepb.ScanItem, 0, len(page.Items))
@@ -49,7 +49,8 @@ func readPage[Request any](_ Request, resp *storagepb.ScanResponse) (coord.ScanP
 		OldestUnlisted: time.Duration(resp.OldestUnlisted), Visited: int(resp.Visited), ReadBytes: resp.ReadBytes,
 		Digest: coord.Digest(resp.Digest), NewestGap: readMoment(resp.NewestGap),
 		Opaque: convert.Each(resp.Marks, readOpaqueKey), MoreOpaque: resp.MoreMarks, Quiet: time.Duration(resp.Quiet),
-		Summary: coord.Summary{Items: int(resp.SummaryItems), FirstEnd: resp.SummaryFirstEnd},
+		Summary:  coord.Summary{Items: int(resp.SummaryItems), FirstEnd: resp.SummaryFirstEnd},
+		HasMarks: resp.HasArrayMarks,
 	}
 
 	shared := new(stream.Strings)

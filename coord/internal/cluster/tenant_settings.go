@@ -11,11 +11,6 @@ import (
 // SetTenant changes a tenant's settings for all coordinators, and returns the changed tenant, or ErrTenantNotFound.
 // Freezing and closing return only when no write can be acknowledged any more, whatever the deadline of ctx.
 func (t *Tenants) SetTenant(ctx context.Context, id string, change coord.SettingsChange) (coord.Tenant, error) {
-	if change.StateChange != (coord.StateChange{}) {
-		if err := t.checkStateVersion(ctx); err != nil {
-			return coord.Tenant{}, err
-		}
-	}
 	if p := change.Undone; p != nil {
 		until := t.clock.Wall().Add(t.options.IdempotencyTTL)
 		change.Undone = &coord.UndonePeriod{From: p.From, To: p.To, Until: until.UnixNano()}
@@ -38,20 +33,3 @@ func (t *Tenants) SetTenant(ctx context.Context, id string, change coord.Setting
 }
 
 func isSet(setting *bool) bool { return setting != nil && *setting }
-
-// checkStateVersion fails while a process may run that would ignore or drop a coord.TenantState.
-func (t *Tenants) checkStateVersion(ctx context.Context) error {
-	tooOld := func() bool {
-		topology := &t.view.Load().Topology
-		return topology.Version > 0 && topology.ClusterVersion() < coord.ClusterVersion8
-	}
-	if !tooOld() {
-		return nil
-	}
-	// Another coordinator may just have finished the upgrade.
-	if err := t.refreshView(ctx); err != nil || !tooOld() {
-		return err
-	}
-	return fmt.Errorf("%w: closing a tenant, as a restore or an undo does, needs release 0.8.0 everywhere, and then: "+
-		"coordinator upgrade finish", coord.ErrUpgradeUnfinished)
-}

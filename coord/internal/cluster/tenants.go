@@ -60,12 +60,6 @@ func (t *Tenants) CreateTenant(ctx context.Context, spec coord.TenantSpec) (coor
 		return coord.Tenant{}, err
 	}
 
-	if spec.State != (coord.TenantState{}) {
-		if err := t.checkStateVersion(ctx); err != nil {
-			return coord.Tenant{}, err
-		}
-	}
-
 	spec.Tentative = true
 	for attempt := 1; ; attempt++ {
 		v := t.view.Load()

@@ -47,14 +47,13 @@ type Reader struct {
 // Rounds returns how many rounds the call has begun.
 func (r *Reader) Rounds() int { return r.rounds }
 
-// Begin starts the first round of an attempt, and follows all pages of a scan from then on. If checks is not set, or
-// the nodes may be too old, the Reading only keeps count of the page's keys.
+// Begin starts the first round of an attempt, and follows all pages of a scan from then on. If checks is not set, the
+// Reading only keeps count of the page's keys.
 func (r *Reader) Begin(ctx context.Context, scan *cluster.MemberScan, tenant *coord.Tenant, checks bool) *Reading {
 	r.rounds++
 	g := &Reading{
 		reader: r, scan: scan, tenant: tenant, began: time.Now(), at: r.Cluster.Clock.Wall(), quiet: true,
-		checks:  checks && scan.View.Topology.ClusterVersion() >= coord.ClusterVersion8,
-		matches: newMatches(ctx, r.Cluster.Clock.Wall()),
+		checks: checks, matches: newMatches(ctx, r.Cluster.Clock.Wall()),
 	}
 	g.checked = g.began
 	if g.checks {

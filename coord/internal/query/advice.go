@@ -11,9 +11,13 @@ import (
 // A page is wasteful beyond wastedEntries, and wastedPerResult for each key that it returns, skips or counts.
 const wastedEntries, wastedPerResult = 1000, 100
 
-// advice returns what would help a wasteful page, or "". It is the same for each page of a query, so that a client can
-// log it once.
+// advice returns what would help a page that has met a misfit, or is wasteful, or else "". It names no key, so that a
+// client can log it once for all pages of a query.
 func (p *page) advice() string {
+	if p.misfit != nil {
+		return "in some keys, " + p.misfit.String()
+	}
+
 	results := p.reading.Len()
 	if p.best != nil {
 		results = max(len(p.found), p.total())

@@ -34,6 +34,9 @@ func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
 		entries, err := cluster.Ask(ctx, v, peer, coord.IndexRequest{
 			ListRequest: req, Index: id, Fixed: p.plan.fixed, SkipsLocks: p.skipsLocks,
 		})
+		if entries.HasMarks {
+			p.hasMarks.Store(true)
+		}
 		if entries.MoreOpaque {
 			s.excess.Store(new(entries))
 			return coord.ScanPage{}, errTooManyOpaque

@@ -33,7 +33,7 @@ type ValuesRequest struct {
 func (r *Runner) LacksAll(ctx context.Context, m coord.Meter, req ValuesRequest) (bool, error) {
 	// The query has no filter, so any document that it has to read counts as found.
 	q := &query{Runner: r, onlyPlan: &plan{index: req.Index, fixed: req.Values}, skipsLocks: true}
-	q.dialect.Format = req.Index.Format
+	q.format = req.Index.Format
 	q.QueryRequest = coord.QueryRequest{Tenant: req.Tenant, Prefix: req.Prefix, Count: true, Limit: 1}
 
 	p, err := q.execute(ctx, m)
@@ -50,7 +50,7 @@ func (r *Runner) Entries(
 	ctx context.Context, m coord.Meter, req EntriesRequest,
 ) (names []string, next string, more bool, _ error) {
 	q := &query{Runner: r, skipsLocks: req.SkipsLocks}
-	q.dialect.Format = req.Index.Format
+	q.format = req.Index.Format
 	q.QueryRequest = coord.QueryRequest{
 		Tenant: req.Tenant, Prefix: req.Prefix, Count: true, After: &coord.QueryCursor{Name: req.After},
 		Limit: max(req.Limit, 1),

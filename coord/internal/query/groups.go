@@ -79,7 +79,7 @@ func (p *page) buildShare(c *candidate) (err error) {
 		return err
 	}
 	if bytes := c.share.groups.Bytes(); bytes > maxPageBytes {
-		return fmt.Errorf("%w: count_by: the groups of the key %q have %d bytes, want at most %d",
+		return fmt.Errorf("%w: the groups of the key %q have %d bytes, want at most %d",
 			coord.ErrInvalidRequest, c.key, bytes, maxPageBytes)
 	}
 	c.share.operands, err = p.readOperands(c.key)
@@ -87,7 +87,7 @@ func (p *page) buildShare(c *candidate) (err error) {
 	return cmp.Or(err, p.reserve(p.tally.uncounted))
 }
 
-var errLongGroups = fmt.Errorf("%w: count_by finds groups of more than %d MiB, want shorter fields or a narrower where",
+var errLongGroups = fmt.Errorf("%w: the groups have more than %d MiB, want shorter fields or a narrower where",
 	coord.ErrInvalidRequest, coord.MaxWholeBytes>>20)
 
 // countInGroups adds a key to its groups.

@@ -12,6 +12,7 @@ import (
 
 func TestGroupsThatAreTooLargeAreNotBuilt(t *testing.T) {
 	q := &query{QueryRequest: coord.QueryRequest{Count: true, Limit: 9, GroupBy: []string{"body", "tags[]"}}}
+	q.plain = q.GroupBy
 	q.budget = newBudget(coord.Free{})
 	p := q.newPage(nil)
 	p.reading = new(moment.Reading)
@@ -26,6 +27,7 @@ func TestGroupsThatAreTooLargeAreNotBuilt(t *testing.T) {
 
 func TestASmallDocumentHasNoGroupsUntilThePageTakesIt(t *testing.T) {
 	q := &query{QueryRequest: coord.QueryRequest{Count: true, GroupBy: []string{"tags[]"}}}
+	q.plain = q.GroupBy
 	q.budget = newBudget(coord.Free{})
 	p := q.newPage(nil)
 	p.reading = new(moment.Reading)

@@ -24,8 +24,8 @@ type Indexes struct {
 // Known returns the definitions that are in use, without I/O. The caller must not change them.
 func (s Indexes) Known() []coord.Index { return s.Cluster.View().Topology.LiveIndexes() }
 
-// Dialect returns how the cluster reads conditions, without I/O.
-func (s Indexes) Dialect() term.Dialect { return term.DialectOf(&s.Cluster.View().Topology) }
+// Format returns how the cluster compares values, without I/O.
+func (s Indexes) Format() coord.TermFormat { return s.Cluster.View().Topology.TermFormat }
 
 // Create defines a plain index unless it exists, and returns once every coordinator knows it. The nodes may still be
 // building it. Create fails with coord.ErrInvalidRequest, or like any topology change.
@@ -36,10 +36,6 @@ func (s Indexes) Create(ctx context.Context, x coord.Index) error {
 	x = x.Plain()
 	x.Fields = term.CanonicalAll(x.Fields)
 	return s.publish(ctx, func(t *coord.Topology) ([]coord.Index, error) {
-		if at := slices.IndexFunc(x.Fields, term.NeedsVersion8); at >= 0 && t.ClusterVersion() < coord.ClusterVersion8 {
-			return nil, fmt.Errorf("%w: an index cannot have the field %s until you run: coordinator upgrade finish",
-				coord.ErrUpgradeUnfinished, x.Fields[at])
-		}
 		x.Format = t.TermFormat
 		if t.FindIndex(&x) >= 0 {
 			return nil, cluster.ErrRepeated
@@ -170,7 +166,7 @@ func (s Indexes) change(ctx context.Context, decide func(*coord.Topology) ([]coo
 		}
 		step.Next = topology.NextVersion(t)
 		step.Next.Indexes, err = decide(t)
-		if err == nil && t.ClusterVersion() >= coord.ClusterVersion8 {
+		if err == nil {
 			s.noteUniqueChanges(t.Indexes, &step.Next)
 		}
 		return step, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -93,33 +94,34 @@ type page struct {
 	sorts bool
 	after string
 
-	// fault is why a matching key cannot be counted in groups. A part would look like the whole, so the page fails.
+	// fault is why a key cannot be judged, or counted in groups. A part would look like the whole, so the page fails.
 	fault error
+	// hasMarks is set once a node has said that the plan's index has marked keys (misfits.go).
+	hasMarks atomic.Bool
 
 	sizeToCome int // sizeToCome is the size that is assumed of an unknown value.
 }
 
 // newPage returns a page without a source and a reading.
 func (q *query) newPage(plan *plan) *page {
+	q.misfit = nil
 	p := &page{query: q, plan: plan, fields: q.filter.Fields(), sizeToCome: firstSizeToCome}
-	p.document.Format = q.dialect.Format
+	p.document.Format = q.format
+	p.document.ForChange = q.ForChange
 	p.document.Spend = func(bytes int) error {
 		q.budget.receive(bytes)
 		return nil
 	}
+	p.addFields(q.plain)
 	if plan != nil {
-		p.fields = append(p.fields, plan.free...)
+		p.addFields(plan.free)
 	}
 	if q.aggregates() {
-		p.fields = slices.Concat(p.fields, q.GroupBy, q.Sum, q.Min, q.Max)
 		p.runFields, p.inRuns = q.groupingFields(plan)
 	}
 
 	p.maxWalked = cmp.Or(q.MaxVisited, math.MaxInt32)
 	p.sorts = q.needsSort(plan)
-	if p.sorts {
-		p.fields = append(p.fields, q.OrderBy...)
-	}
 	if p.sorts || q.CountUpTo > 0 {
 		p.best = p.newRanking()
 		p.maxWalked = min(p.maxWalked, maxMatches)
@@ -136,6 +138,14 @@ func (q *query) newPage(plan *plan) *page {
 	}
 	p.last = p.first
 	return p
+}
+
+func (p *page) addFields(fields []string) {
+	for _, field := range fields {
+		if !slices.Contains(p.fields, field) {
+			p.fields = append(p.fields, field)
+		}
+	}
 }
 
 // room returns how many more keys the page takes, with those of its offset and of its total.
@@ -159,7 +169,10 @@ func (p *page) onlyCounts() bool {
 
 // parses reports whether the page must look into the value of a committed candidate.
 func (p *page) parses() bool {
-	return !p.listing && (p.plan == nil || len(p.plan.rest) > 0 || p.aggregates() || (p.sorts && !p.ByKey))
+	if p.plan == nil {
+		return !p.listing
+	}
+	return len(p.plan.rest) > 0 || p.plan.marks || p.aggregates() || (p.sorts && !p.ByKey)
 }
 
 func (p *page) returnsValues() bool { return p.Values && !p.Count }
@@ -367,7 +380,7 @@ func (p *page) reserve(bytes int) error {
 // trust decides a candidate whose metadata and value are those of a committed, live version.
 func (p *page) trust(c *candidate, value []byte, valued bool) {
 	p.budget.receive(len(value))
-	if p.parses() && !p.matches(value) {
+	if p.parses() && !p.matches(c.key, value) {
 		c.state = rejected
 		return
 	}
@@ -392,8 +405,4 @@ func (p *page) accept(c *candidate, value []byte, valued bool) {
 		c.value = value
 		c.valued = true
 	}
-}
-
-func (p *page) matches(value []byte) bool {
-	return p.document.Read(value, p.fields) && p.filter.Matches(&p.document)
 }

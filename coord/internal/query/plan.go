@@ -15,6 +15,7 @@ type plan struct {
 	free  []string       // free has the index's fields after the fixed ones. They order the entries.
 	names coord.Interval // names bounds the entries by the first free field. It is zero if that has no bounds.
 	rest  term.Filter    // rest has the conditions that only a value can decide.
+	marks bool           // marks is set if the plan walks the marked keys, and not the entries.
 }
 
 func (p *plan) fixedFields() int { return len(p.index.Fields) - len(p.free) }
@@ -57,7 +58,7 @@ func (q *query) covering(all []coord.Index) (indexes []*coord.Index) {
 	for i := range all {
 		x := &all[i]
 		prefix, ok := x.PrefixOf(q.Prefix)
-		if !ok || prefix != q.Prefix || !x.Tenants.Match(q.Tenant) || x.Format != q.dialect.Format {
+		if !ok || prefix != q.Prefix || !x.Tenants.Match(q.Tenant) || x.Format != q.format {
 			continue
 		}
 		if !q.bindsIndex() || q.After.Index == x.CursorID() {
@@ -189,8 +190,7 @@ func (p *plan) narrow() {
 			p.names = coord.Interval{Low: max(names.Low, around.Low), High: min(names.High, around.High)}
 		}
 	}
-	// The hull of several intervals also has terms that do not match.
-	p.rest = slices.DeleteFunc(p.rest, func(c term.Condition) bool { return bounds(c) && len(c.Terms) == 1 })
+	p.rest = slices.DeleteFunc(p.rest, func(c term.Condition) bool { return bounds(c) && c.IsExact() })
 }
 
 // hull returns the least interval that contains some intervals of terms.

@@ -33,6 +33,7 @@
 // begins again with one that has fewer (probe.go). If the walk lacks the order of the result, or goes on for a total,
 // the page keeps its best matches (ranking.go). A wasteful page answers, and names the index that it lacks (advice.go).
 // An aggregate keeps groups instead of keys (groups.go, measures.go), which an index may tell (runs.go).
+// A value that the query cannot compare as it was meant fails a change or an aggregate (misfits.go).
 //
 // The command "make test PART=query" tests this package.
 package query
@@ -56,7 +57,6 @@ import (
 type Runner struct {
 	Cluster  *cluster.Cluster
 	Executor *kv.Executor
-	Transact func(context.Context, coord.Meter, coord.TransactionRequest) (coord.TransactionResult, error)
 	// Settle gives each undecided key the version that a quorum read finds, after waiting for any lock.
 	// It may omit the values above maxValue bytes.
 	Settle func(
@@ -68,11 +68,10 @@ type Runner struct {
 	Advised               atomic.Uint64 // Advised counts the pages with advice.
 }
 
-// Query returns a page of a query, which shows one moment during the call (see package moment). Before
-// coord.ClusterVersion8, each key is only as reliable as a quorum read, and one that a write moves may be missing.
+// Query returns a page of a query, which shows one moment during the call (see package moment).
 //
 // Besides the errors of a listing, Query can fail with coord.ErrIndexNotFound, coord.ErrIndexBuilding,
-// coord.ErrQueryTooCostly, coord.ErrNotANumber and coord.ErrContention.
+// coord.ErrQueryTooCostly, coord.ErrNotANumber, coord.ErrNotComparable and coord.ErrContention.
 func (r *Runner) Query(ctx context.Context, m coord.Meter, req coord.QueryRequest) (page coord.QueryPage, err error) {
 	q := &query{Runner: r, QueryRequest: req}
 	if err := q.parse(); err != nil {
@@ -89,6 +88,9 @@ func (r *Runner) Query(ctx context.Context, m coord.Meter, req coord.QueryReques
 	q.names.End = coord.IntervalOf(q.Prefix, "", "").High // A listing without bounds may choose another order.
 
 	p, err := q.execute(ctx, m)
+	if p != nil && err == nil {
+		err = p.examineMarks(ctx, m)
+	}
 	if p != nil && err == nil {
 		page, err = p.answer()
 	}
@@ -161,9 +163,10 @@ func (q *query) readsManyKeys() bool { return q.listing && len(q.names.Keys) > 0
 type query struct {
 	*Runner
 	coord.QueryRequest
-	dialect term.Dialect
-	filter  term.Filter
-	hash    uint64 // hash is coord.QueryCursor.Query.
+	format coord.TermFormat
+	filter term.Filter
+	plain  []string // plain has the fields whose values each match needs: those of the order, groups and measures.
+	hash   uint64   // hash is coord.QueryCursor.Query.
 	// inverted says which fields of OrderBy descend. It is nil unless their directions are mixed.
 	inverted []bool
 
@@ -178,6 +181,8 @@ type query struct {
 	index      *coord.Index // index is the one that was tried last.
 	winner     *plan        // winner is nil until a probe has found a better plan than the first.
 	depletions int          // depletions counts the attempts that have run out of spares.
+
+	misfit *term.Misfit // misfit is the first that the latest page has met, or nil.
 
 	budget budget
 	reader moment.Reader

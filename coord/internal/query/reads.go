@@ -126,7 +126,7 @@ func (p *page) decide(c *candidate, v *coord.Version, omitted, live bool) {
 
 	expected := c.name
 	c.content = found
-	if live && (p.listing || (v.Type == coord.TypeString && p.matches(v.Value))) {
+	if live && (p.listing || (v.Type == coord.TypeString && p.matches(c.key, v.Value))) {
 		c.name = c.key
 		if p.plan != nil {
 			c.name = coord.EntryName(p.document.Join(p.plan.free), c.key)

@@ -15,14 +15,15 @@ import (
 
 // parse checks the request.
 func (q *query) parse() (err error) {
-	q.dialect = term.DialectOf(&q.Cluster.View().Topology)
-	q.filter, err = term.ParseFilter(q.Where, q.dialect)
+	q.format = q.Cluster.View().Topology.TermFormat
+	q.filter, err = term.ParseFilter(q.Where, q.format)
 	if err = cmp.Or(err, q.parseOrder(), term.CheckGroups(q.GroupBy)); err != nil {
 		return err
 	}
 	if err := term.CheckMeasures(q.GroupBy, q.Sum, q.Min, q.Max); err != nil {
 		return err
 	}
+	q.plain = slices.Concat(q.OrderBy, q.GroupBy, q.Sum, q.Min, q.Max)
 	if q.aggregates() && !q.Count {
 		return fmt.Errorf("%w: count_by, sum, min or max is set, want count too", coord.ErrInvalidRequest)
 	}
@@ -103,9 +104,6 @@ func (q *query) nameKeys() error {
 	if q.Candidates == nil {
 		return nil
 	}
-	if q.Cluster.View().Topology.ClusterVersion() < coord.ClusterVersion8 {
-		return errNeedsNamedKeys
-	}
 	outside := func(key string) bool { return !strings.HasPrefix(key, q.Prefix) }
 	if at := slices.IndexFunc(q.Candidates, outside); at >= 0 {
 		return fmt.Errorf("%w: keys has %q, want whole keys that begin with the prefix %q",
@@ -115,6 +113,3 @@ func (q *query) nameKeys() error {
 	q.Scan = true
 	return nil
 }
-
-var errNeedsNamedKeys = fmt.Errorf("%w: a query with keys or include needs release 0.8.0 everywhere, and then: "+
-	"coordinator upgrade finish", coord.ErrUpgradeUnfinished)

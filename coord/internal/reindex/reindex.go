@@ -76,7 +76,7 @@ func (r Rebuilder) Run(ctx context.Context) {
 
 // step does what a topology needs next, if the nodes are ready for that.
 func (r *rebuild) step(ctx context.Context, t *coord.Topology) (done bool, _ error) {
-	if t.ClusterVersion() < coord.ClusterVersion8 {
+	if !permitsNewestFormat(t) {
 		return false, nil
 	}
 	if t.TermFormat == coord.NewestTermFormat {
@@ -97,6 +97,12 @@ func (r *rebuild) step(ctx context.Context, t *coord.Topology) (done bool, _ err
 		}
 	}
 	return false, r.replace(ctx, t, topology.WithNewestFormat(t))
+}
+
+// permitsNewestFormat reports whether the upgrade is finished. A rebuild that the previous release has begun rests
+// until then. Its twins are dropped with the former indexes.
+func permitsNewestFormat(t *coord.Topology) bool {
+	return t.ClusterVersion().TermFormat() == coord.NewestTermFormat
 }
 
 // declare makes a twin unique. Offenders are no error: the twin stays unchecked, which the verdict reports.
@@ -147,7 +153,7 @@ func (r *rebuild) replace(ctx context.Context, seen *coord.Topology, next coord.
 
 // Progress returns how far some nodes are with the twins, or nil if the cluster needs none now.
 func Progress(t *coord.Topology, nodes []coord.NodeState) *coord.IndexRebuild {
-	if t.ClusterVersion() < coord.ClusterVersion8 || t.TermFormat == coord.NewestTermFormat {
+	if !permitsNewestFormat(t) || t.TermFormat == coord.NewestTermFormat {
 		return nil
 	}
 	live := t.LiveIndexes()

@@ -27,7 +27,7 @@ type simCoordinator struct {
 	pausedUntil protocol.Instant
 	cutStore    protocol.Instant // the store cannot be reached until then
 
-	// beforeUpgrade makes it choose the way of a stamped put as under the oldest cluster version.
+	// beforeUpgrade makes it choose the way of a stamped put as a release that names no versions does.
 	beforeUpgrade bool
 
 	hlc        *protocol.HLC

@@ -105,14 +105,7 @@ func (r *simRequest) stampAt(began time.Time) {
 
 // namesVersion reports whether an attempt through a coordinator does without an idempotency record.
 func (r *simRequest) namesVersion(c *simCoordinator) bool {
-	if r.put == nil {
-		return false
-	}
-	t := c.view.Topology
-	if c.beforeUpgrade {
-		t.Epoch = coord.OldestClusterVersion.FirstEpoch()
-	}
-	return t.NamesVersions(r.put.stamp)
+	return r.put != nil && !c.beforeUpgrade && c.view.Topology.NamesVersions(r.put.stamp)
 }
 
 // arrive starts an attempt on a coordinator that is ready, and reports whether that is no plain write.

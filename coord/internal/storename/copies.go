@@ -33,7 +33,7 @@ func (s *Selector) bind(
 	key coord.IdempotentRequest, attempt coord.AttemptID, record coord.IdempotencyRecord,
 ) (coord.IdempotencyRecord, coord.Idempotency, error) {
 	bound := &binding{store.records, s.cluster, since}
-	if store.place == coord.ClusterStore || s.cluster.View().Topology.ClusterVersion() < coord.ClusterVersion8 {
+	if store.place == coord.ClusterStore {
 		return record, bound, nil
 	}
 	copied := copiedBinding{bound, s.options.Copies}

@@ -42,9 +42,9 @@ func WithoutFormerIndexes(t *coord.Topology) coord.Topology {
 	return next
 }
 
-// adoptNewestFormat gives t the newest format if that needs no rebuild.
+// adoptNewestFormat gives t the newest format of its cluster version, if that needs no rebuild.
 func adoptNewestFormat(t *coord.Topology) {
-	if len(t.Indexes) == 0 && t.ClusterVersion() >= coord.ClusterVersion8 {
-		t.TermFormat = coord.NewestTermFormat
+	if len(t.Indexes) == 0 {
+		t.TermFormat = t.ClusterVersion().TermFormat()
 	}
 }

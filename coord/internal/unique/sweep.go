@@ -47,10 +47,6 @@ type sweep struct {
 
 // sweepStage returns what a query that begins now must do. checked is set if the declaration has passed.
 func (e *Enforcer) sweepStage(where scope, checked bool) sweepStage {
-	// A query with the epoch of this version makes its nodes reject all older coordinators.
-	if e.Cluster.View().Topology.ClusterVersion() < coord.ClusterVersion8 {
-		return sweepTooEarly
-	}
 	switch known := e.sweeps.of(where); {
 	case known.done:
 		return swept

@@ -40,7 +40,8 @@ func (s Stores) steps() []step {
 		{5, nil},               // The ring stays without groups until an operator regroups it.
 		{6, nil},               // Secondary indexes are only an addition.
 		{7, nil},               // So are unique indexes.
-		{8, nil},               // Tenants get a state, and page tokens a secret. Package reindex rebuilds any indexes.
+		{8, nil},               // Tenants get a state, and page tokens a secret.
+		{9, nil},               // Package reindex rebuilds any indexes.
 	}
 }
 

@@ -68,7 +68,7 @@ func Finish(ctx context.Context, c *cluster.Cluster, stores Stores) (u coord.Upg
 		if step.Next, err = topology.Upgraded(t, u.Target); err != nil {
 			return step, err
 		}
-		if u.Current < coord.ClusterVersion8 && u.Target >= coord.ClusterVersion8 {
+		if u.Current < coord.ClusterVersion8 {
 			// A call that has begun with an idempotency record must end with it, or its retry would apply it again.
 			step.Next.NamedFrom = coord.FirstStampAfter(c.Clock.Wall(), c.Tenants.PermitLife())
 		}

@@ -17,7 +17,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 		StampTime: e.StampTime, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
 		Records:       e.Cluster.Catalog(),
 		Query:         e.Queries.Query,
-		ReadsTogether: e.ReadsTogether, Indexes: e.Indexes.Known, Dialect: e.Indexes.Dialect,
+		ReadsTogether: e.ReadsTogether, Indexes: e.Indexes.Known, TermFormat: e.Indexes.Format,
 		WatchTenants:  e.Watches.WatchTenants,
 		PageSecret:    e.PageSecret,
 		ConfirmTokens: e.Tenants.ConfirmTokens, Dormant: e.Cluster.Dormant,

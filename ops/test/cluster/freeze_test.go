@@ -158,17 +158,6 @@ func TestCluster_ClosingWaitsForWritesInProgress(t *testing.T) {
 	}}.run(t)
 }
 
-func TestCluster_ClosingNeedsAFinishedUpgrade(t *testing.T) {
-	scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
-		closing := coord.SettingsChange{StateChange: coord.StateChange{Closed: new(true)}}
-		_, err := c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, closing)
-		expectError(c, "before the finish", err, coord.ErrUpgradeUnfinished)
-		c.FinishUpgrade()
-		_, err = c.Engine().Tenants.SetTenant(c.Context(), cluster.Tenant, closing)
-		c.Must(err)
-	}}.run(t)
-}
-
 func TestCluster_FreezeKeepsResultsAndRecordsNoRefusal(t *testing.T) {
 	for name, config := range map[string]cluster.Config{"badger": {}, "cluster": {ClusterStore: true}} {
 		t.Run(name, scenario{config, func(c *cluster.Cluster) {

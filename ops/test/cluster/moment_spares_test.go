@@ -96,17 +96,3 @@ func TestQuery_GroupsStayRightWhenTheFirstKeyOfARunMoves(t *testing.T) {
 		expect(c, "groups", got, "[2]2[3]401[4]9")
 	}).run(t)
 }
-
-func TestQuery_SortsBeforeTheUpgradeButTakesNoKeys(t *testing.T) {
-	indexed(withoutRounds(cluster.Config{}), "other", func(c *cluster.Cluster) {
-		c.Put("a", ranked(2))
-		c.Put("b", ranked(1))
-		req := byRank(1)
-		req.MaxVisited = 10
-		expectFound(c, req, "b", "a")
-
-		req.Candidates = []string{"a"}
-		_, err := c.Query(req)
-		expectError(c, "a query of named keys", err, coord.ErrUpgradeUnfinished)
-	}).run(t)
-}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -159,8 +158,6 @@ func (h *momentHistory) write() {
 	}
 }
 
-var errNotUpgraded = errors.New("pages show one moment only after the upgrade")
-
 func (h *momentHistory) read() {
 	if h.Rand.IntN(6) == 0 {
 		key := pick(h.Rand, h.names)
@@ -171,12 +168,7 @@ func (h *momentHistory) read() {
 
 	p := &momentPage{limit: pick(h.Rand, []int{1, 2, 10, 10}), reverse: h.Rand.IntN(2) == 0}
 	ask := pick(h.Rand, []func(context.Context, *engine.Coordinator, *momentPage) error{h.query, h.query, h.list})
-	a := h.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-		if !e.ReadsTogether(coord.Quorum) {
-			return errNotUpgraded
-		}
-		return ask(ctx, e, p)
-	})
+	a := h.send(false, func(ctx context.Context, e *engine.Coordinator) error { return ask(ctx, e, p) })
 	h.record(momentStep{attempt: a, page: p})
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
-	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
@@ -47,7 +46,7 @@ type patchWorkload struct {
 // patchTransaction returns a transaction with the product's step for a patch. It responds with the new count.
 func patchTransaction(id string) (coord.TransactionRequest, error) {
 	text := fmt.Sprintf(`{"add": {"count": 1}, "append": {"ids": %q}}`, id)
-	step, err := entry.PatchStep(patchedKey, text, term.Dialect{}, nil)
+	step, err := entry.PatchStep(patchedKey, text, coord.NewestTermFormat, nil)
 	return coord.TransactionRequest{
 		Tenant: Tenant, Writes: []string{patchedKey}, IdempotencyKey: id,
 		Run: func(view coord.ReadView) (map[string]coord.Mutation, any, error) {

@@ -112,7 +112,13 @@ func TestPlantedBugs(t *testing.T) {
 	plant(isolatedCoordinatorStepsDown, mutant.IsolationIgnored)
 
 	// The rounds of a page would make up for some bugs. A search for a unique value has none either.
-	unchecked := func(s scenario) scenario { return scenario{withoutRounds(s.config), s.script} }
+	unchecked := func(s scenario) scenario {
+		return scenario{s.config, func(c *cluster.Cluster) {
+			mutant.WithoutRounds.Store(true)
+			defer mutant.WithoutRounds.Store(false)
+			s.script(c)
+		}}
+	}
 	plant(entriesFollowWrites, mutant.KeepsOldTerm, mutant.RoundSkipsIndex)
 	plant(entriesExpireWithTheirValues, mutant.KeepsOldHead, mutant.KeepsOldExpiry, mutant.ListsExpiredEntry)
 	plant(lockedKeysAreInTheirNewPlaces, mutant.LockIsNotOpaque, mutant.AbsentIsNotOpaque, mutant.OnlyFilters,
@@ -120,7 +126,7 @@ func TestPlantedBugs(t *testing.T) {
 	plant(opaqueOnOneNodeIsEnough, mutant.DigestLacksOpaque)
 	plant(unchecked(opaqueOnOneNodeIsEnough), mutant.SkipsOpaque)
 	plant(crowdedKeyIsFoundOnce, mutant.SkipsCrowded, mutant.PlacesBeforePage)
-	plant(opaqueKeysShareTheInstant, mutant.OpaqueEarlier, mutant.OpaqueLater)
+	plant(unchecked(opaqueKeysShareTheInstant), mutant.OpaqueEarlier, mutant.OpaqueLater)
 	plant(unchecked(continuedPageKeepsOpaque), mutant.ContinuationLosesOpaque)
 	plant(unchecked(valueBelongsToItsEntry), mutant.LaterValue)
 	plant(queryNeedsThreeOfFive, mutant.ScanNeedsTooFew, mutant.SkipsMinority)

@@ -15,12 +15,12 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-var beforeFormat2 = cluster.Config{BeforeUpgrade: true, Coordinators: 2, Latency: time.Millisecond}
+var beforeRebuild = cluster.Config{BeforeUpgrade: true, Coordinators: 2, Latency: time.Millisecond}
 
-func awaitFormat2(c *cluster.Cluster) {
+func awaitNewestFormat(c *cluster.Cluster) {
 	for _, co := range c.Coordinators {
 		indexes := co.Engine().Indexes
-		c.Until("the format has changed", func() bool { return indexes.Dialect().Format == coord.TermFormat2 })
+		c.Until("the format has changed", func() bool { return indexes.Format() == coord.NewestTermFormat })
 	}
 }
 
@@ -49,13 +49,13 @@ func upgradeWithStalledTwins(c *cluster.Cluster) (finish func()) {
 	awaitTwins(c, indexes)
 	return func() {
 		c.Node("n3").SetFree(100)
-		awaitFormat2(c)
+		awaitNewestFormat(c)
 	}
 }
 
 // Readers page through an index, and rivals want the same names, from before the finish until the old indexes are gone.
 func TestQuery_RebuildUnderLoadFailsNoQueryAndAdmitsNoDuplicate(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		createIndex(c, "rank")
 		declareNames(c)
 		keys := c.Fill("k", 5, ranked(1))
@@ -67,7 +67,7 @@ func TestQuery_RebuildUnderLoadFailsNoQueryAndAdmitsNoDuplicate(t *testing.T) {
 		c.Client(2*time.Second, func() { contestName(c, fmt.Sprint(rounds.Add(1))) })
 
 		c.FinishUpgrade()
-		awaitFormat2(c)
+		awaitNewestFormat(c)
 		time.Sleep(time.Minute)
 		c.Until("the old indexes are gone", func() bool { return len(c.Topology().Indexes) == 2 })
 		awaitIndexes(c)
@@ -112,12 +112,12 @@ func contestName(c *cluster.Cluster, name string) {
 }
 
 func TestQuery_RebuildChangesHowOldValuesCompare(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		createIndex(c, "at")
-		c.Put("marked", "\uFEFF"+`{"at":"2026-05-01T09:00:00Z"}`)
-		c.Put("spaced", `{"at":"2026-05-01 11:00:00+02"}`)
+		c.Put("short", `{"at":"2026-05-01T11:00+02:00"}`)
+		c.Put("spaced", `{"at":"2026-05-01 09:00:00"}`)
 		nine := where(`[["at","=","2026-05-01T09:00:00Z"]]`)
-		fromNine := where(`[["at",">=","2026-05-01 09:00:00Z"]]`)
+		fromNine := where(`[["at",">=","2026-05-01T09:00"]]`)
 		finish := upgradeWithStalledTwins(c)
 
 		time.Sleep(5 * time.Second)
@@ -128,22 +128,54 @@ func TestQuery_RebuildChangesHowOldValuesCompare(t *testing.T) {
 		expect(c, "the rebuild waits for n3", progress != nil && slices.Contains(progress.Awaited, "n3"), true)
 
 		finish()
-		expectFound(c, nine, "marked", "spaced")
-		expectFound(c, fromNine, "marked", "spaced")
+		expectFound(c, nine, "short", "spaced")
+		expectFound(c, fromNine, "short", "spaced")
 		expect(c, "the rebuild", c.Engine().Status(c.Context()).IndexRebuild, nil)
 	}}.run(t)
 }
 
 func TestQuery_RebuildLeavesATwinWithOffendersUniqueButUnchecked(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		put := func(key, name string) error { return putUser(c.Context(), c.Engine(), key, name) }
 		declareNames(c)
-		c.Must(errors.Join(put("a", `"2026-05-01T09:00:00Z"`), put("b", `"2026-05-01 09:00:00Z"`), put("c", `NaN`)))
+		c.Must(errors.Join(put("a", `"2026-05-01T09:00:00Z"`), put("b", `"2026-05-01 09:00"`)))
 		c.FinishUpgrade()
-		awaitFormat2(c)
+		awaitNewestFormat(c)
 
 		expect(c, "unchecked indexes", c.Engine().Status(c.Context()).UncheckedIndexes, 1)
 		expectError(c, "a third spelling", put("d", `"2026-05-01T11:00:00+02"`), coord.ErrNotUnique)
+		expectError(c, "a write of a duplicate", put("b", `"2026-05-01 09:00:00"`), nil)
+
+		req := coord.UniqueRequest{Index: cluster.UniqueNames(), Tenant: cluster.Tenant}
+		part, err := c.Engine().Unique.Enforce(c.Context(), req)
+		c.Must(err)
+		expect(c, "the check", fmt.Sprint(part.Duplicates), fmt.Sprintf(`[{%s user/a user/b }]`, cluster.Tenant))
+
+		c.Must(put("b", `1`))
+		expect(c, "the check passes", declareNames(c), true)
+	}}.run(t)
+}
+
+// The previous release has begun to leave the first format, and its twins are unique already.
+func TestQuery_RebuildReplacesAnUnfinishedOne(t *testing.T) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
+		put := func(key, name string) error { return putUser(c.Context(), c.Engine(), key, name) }
+		c.KeepFirstTermFormat()
+		declareNames(c)
+		c.Must(errors.Join(put("a", `"2026-05-01"`), put("c", `NaN`)))
+		next := c.Topology()
+		next.Version++
+		twin := next.Indexes[0]
+		twin.Format = coord.TermFormat2
+		next.Indexes = append(next.Indexes, twin)
+		c.Must(c.Metadata.SetTopology(c.Context(), coord.TopologyStep{Next: next}))
+		c.Refresh()
+
+		c.FinishUpgrade()
+		awaitNewestFormat(c)
+		time.Sleep(time.Minute)
+		c.Until("the old indexes are gone", func() bool { return len(c.Topology().Indexes) == 1 })
+		expectError(c, "another spelling", put("d", `"2026-05-01T00:00Z"`), coord.ErrNotUnique)
 		expectError(c, "a new offender", put("d", `[1]`), coord.ErrNotComparable)
 		expectError(c, "a write of the old offender", put("c", `[1]`), nil)
 
@@ -151,15 +183,12 @@ func TestQuery_RebuildLeavesATwinWithOffendersUniqueButUnchecked(t *testing.T) {
 		part, err := c.Engine().Unique.Enforce(c.Context(), req)
 		c.Must(err)
 		expect(c, "the check", fmt.Sprint(part.Duplicates),
-			fmt.Sprintf(`[{%s user/a user/b } {%[1]s user/c  the field "name" is an array}]`, cluster.Tenant))
-
-		c.Must(errors.Join(put("b", `1`), put("c", `2`)))
-		expect(c, "the check passes", declareNames(c), true)
+			fmt.Sprintf(`[{%s user/c  the field "name" is an array}]`, cluster.Tenant))
 	}}.run(t)
 }
 
 func TestQuery_RebuildFollowsChangesOfTheIndexes(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		indexes := c.Engine().Indexes
 		createIndex(c, "color")
 		declareNames(c)
@@ -184,13 +213,13 @@ func TestQuery_RebuildFollowsChangesOfTheIndexes(t *testing.T) {
 }
 
 func TestQuery_DeclarationOutlastsTheChangeOfFormat(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		req := coord.UniqueRequest{Index: cluster.UniqueNames()}
 		part, err := c.Engine().Unique.Enforce(c.Context(), req)
 		c.Must(err)
 		expect(c, "the first part ends", part.Next == nil, false)
 		c.FinishUpgrade()
-		awaitFormat2(c)
+		awaitNewestFormat(c)
 
 		for part.Next != nil {
 			req.After = part.Next
@@ -202,14 +231,14 @@ func TestQuery_DeclarationOutlastsTheChangeOfFormat(t *testing.T) {
 }
 
 func TestQuery_TwinsCountForNoLimitAndNoQuota(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		for i := range coord.MaxIndexesPerKey - 1 {
 			createIndex(c, fmt.Sprint("f", i))
 		}
 		c.Put("k", ranked(1))
 		before := liveSize(c)
 		c.FinishUpgrade()
-		awaitFormat2(c)
+		awaitNewestFormat(c)
 		awaitIndexes(c)
 
 		expect(c, "indexes with their twins", len(c.Topology().Indexes), 2*(coord.MaxIndexesPerKey-1))
@@ -219,7 +248,7 @@ func TestQuery_TwinsCountForNoLimitAndNoQuota(t *testing.T) {
 }
 
 func TestQuery_UniqueTwinLowersNoLimitOfATransaction(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		declareNames(c)
 		upgradeWithStalledTwins(c)
 		twin := c.Topology().Indexes[1]
@@ -235,12 +264,11 @@ func TestQuery_UniqueTwinLowersNoLimitOfATransaction(t *testing.T) {
 	}}.run(t)
 }
 
-func TestQuery_IndexesOnNewPathsNeedTheFinish(t *testing.T) {
-	scenario{beforeFormat2, func(c *cluster.Cluster) {
-		err := c.Engine().Indexes.Create(c.Context(), indexOn("name[nocase]"))
-		expectError(c, "before the finish", err, coord.ErrUpgradeUnfinished)
+func TestQuery_ClusterWithoutIndexesChangesItsFormatAtTheFinish(t *testing.T) {
+	scenario{beforeRebuild, func(c *cluster.Cluster) {
+		expect(c, "the format before", c.Topology().TermFormat, coord.TermFormat2)
 		c.FinishUpgrade()
-		expect(c, "the format of a cluster without indexes", c.Topology().TermFormat, coord.TermFormat2)
+		expect(c, "the format afterwards", c.Topology().TermFormat, coord.NewestTermFormat)
 
 		createIndex(c, `["a.b"]["c"][nocase]`)
 		c.Put("k", `{"a.b":{"c":"Maße"}}`)

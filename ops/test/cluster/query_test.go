@@ -57,13 +57,6 @@ func indexed(config cluster.Config, field string, script func(*cluster.Cluster))
 	}}
 }
 
-// withoutRounds keeps a cluster at the version whose pages are a single scan, as the searches of unique indexes still
-// are. The rounds would hide a fault of that scan.
-func withoutRounds(config cluster.Config) cluster.Config {
-	config.BeforeUpgrade = true
-	return config
-}
-
 func ranked(rank int) string { return fmt.Sprintf(`{"rank":%d}`, rank) }
 
 // withTags returns a document that has the tag 1 several times.
@@ -190,7 +183,7 @@ var crowdedKeyIsFoundOnce = indexed(cluster.Config{}, "tags[]", func(c *cluster.
 func TestQuery_CrowdedKeyIsFoundOnce(t *testing.T) { crowdedKeyIsFoundOnce.run(t) }
 
 // The key has an entry at one moment, and is opaque at the next.
-var opaqueKeysShareTheInstant = indexed(withoutRounds(oneReplica), "tags[]", func(c *cluster.Cluster) {
+var opaqueKeysShareTheInstant = indexed(oneReplica, "tags[]", func(c *cluster.Cluster) {
 	c.Put("k", withTags(1))
 	c.Client(time.Millisecond, func() { putOn(c, "k", withTags(1+c.Rand.IntN(2)*term.MaxElements), "n1") })
 	for range 30 {

@@ -40,11 +40,8 @@ type bankRestores struct {
 }
 
 // restoresBesideClients runs the real command. Each account must end with the restored balance and all acknowledged
-// deposits. A cluster that has not finished its upgrade refuses restores.
+// deposits.
 func restoresBesideClients(c *cluster.Cluster) func() {
-	if topology := c.Topology(); topology.ClusterVersion() < coord.ClusterVersion8 {
-		return func() {}
-	}
 	b := &bankRestores{c: c}
 	b.save()
 	c.Client(6*time.Second, func() {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
-	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
@@ -239,7 +238,8 @@ func swapNames(a, b, write string) userChange {
 
 func patchName(next user) userChange {
 	return func(keys *coord.Draft, now time.Time) error {
-		step, err := entry.PatchStep(next.key, fmt.Sprintf(`{"set": %s}`, next.mutation().Value), term.Dialect{}, nil)
+		text := fmt.Sprintf(`{"set": %s}`, next.mutation().Value)
+		step, err := entry.PatchStep(next.key, text, coord.NewestTermFormat, nil)
 		if err != nil {
 			return err
 		}

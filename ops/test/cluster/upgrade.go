@@ -40,6 +40,16 @@ func (c *Cluster) KeepFirstTermFormat() {
 	c.Refresh()
 }
 
+// KeepRecordsAsAfterUpgrade makes a cluster like one that has just left a version below coord.ClusterVersion8. The
+// stamped calls of the next minutes then have idempotency records.
+func (c *Cluster) KeepRecordsAsAfterUpgrade() {
+	next := c.Topology()
+	next.Version++
+	next.NamedFrom = coord.FirstStampAfter(time.Now(), time.Minute)
+	c.Must(c.Metadata.SetTopology(c.ctx, coord.TopologyStep{Next: next}))
+	c.Refresh()
+}
+
 // FinishUpgrade raises the cluster version. The cluster must have no faults.
 func (c *Cluster) FinishUpgrade() {
 	c.Eventually("the upgrade is finished", func() error {

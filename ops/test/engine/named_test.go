@@ -165,13 +165,13 @@ var namedScenarios = []scenario{
 			w.expectFailure("the retry", err, coord.ErrLateStamp, coord.InDoubt)
 			w.expectValues(values{"k": ""})
 		}},
-	{withStamps + beforeUpgrade + "a call keeps its record across the upgrade", finds(mutant.MixedPaths),
+	{withStamps + "a call has a record until the first stamp after an upgrade", finds(mutant.MixedPaths),
 		func(w *world) {
+			w.KeepRecordsAsAfterUpgrade()
 			put := w.newPut()
-			first := w.a.mustSend(put)
+			var first coord.WriteResult
+			expect(w, "an early put has a record", w.callsOf(func() { first = w.a.mustSend(put) }) > 5, true)
 			w.replace()
-			w.FinishUpgrade()
-			w.Refresh()
 			w.expectRetry(put, first, "later")
 
 			time.Sleep(time.Until(time.UnixMilli(int64(w.Topology().NamedFrom))))

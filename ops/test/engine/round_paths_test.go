@@ -119,10 +119,6 @@ var pathScenarios = []scenario{
 		w.expectPath(w.a, discovering, coord.PathManyKeys)
 		w.expectValues(values{"x": "v"})
 	}},
-	{beforeUpgrade + "a round has no more keys than the previous release accepts", nil, func(w *world) {
-		w.expectPath(w.a, writing(numbered(coord.SharedRoundKeys, "v")), coord.PathOneRound)
-		w.expectPath(w.a, writing(numbered(coord.SharedRoundKeys+1, "v")), coord.PathManyKeys)
-	}},
 	{"a large value needs locks, before and after", nil, func(w *world) {
 		w.expectPath(w.a, writing(values{"z": halfRound + halfRound}), coord.PathOneRound)
 		w.expectPath(w.a, writing(values{"x": halfRound}), coord.PathOneRound)

@@ -1,16 +1,12 @@
 package engine_test
 
 import (
-	"testing"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
-
-// beforeUpgrade begins the names of the scenarios whose cluster has the version of the previous release.
-const beforeUpgrade = "before the upgrade: "
 
 func withLocksTaken(req request) request {
 	req.TakesLocks = true
@@ -89,23 +85,4 @@ var lockedKeyScenarios = []scenario{
 		w.Must(w.a.take(bob, 2))
 		expect(w, "calls on the locked key", reads.calls.Load(), 0)
 	}},
-}
-
-// A coordinator of the previous release unlocks a guard beside the other keys.
-func TestUnique_SearchesReadLockedKeysUntilTheUpgrade(t *testing.T) {
-	s := scenario{name: beforeUpgrade, script: afterSweep(func(w *world) {
-		readsOfLockedKey := func(name int) int64 {
-			w.commitWithoutUnlock(taking(userKey(name), name), userKey(name))
-			reads := w.b.count(on(userKey(name)))
-			w.Must(w.b.take(bob, -name))
-			return reads.calls.Load()
-		}
-		expect(w, "a search before the upgrade reads the key", readsOfLockedKey(1) > 0, true)
-		w.FinishUpgrade()
-		w.Must(w.b.Engine().Cluster.Refresh(w.Context()))
-		expect(w, "the first search after it reads the key", readsOfLockedKey(2) > 0, true)
-		expect(w, "the second does", readsOfLockedKey(3) > 0, false)
-	})}
-	t.Parallel()
-	s.run(t, string(inOneRound), inOneRound)
 }

@@ -63,10 +63,12 @@ func (w *world) retryAcross(name string, change func()) {
 
 func inEachStore(t *testing.T, script func(*world)) {
 	t.Parallel()
-	for _, store := range []string{"in Badger", withRecords, withStamps, withStamps + beforeUpgrade} {
+	const afterUpgrade = withStamps + "after an upgrade"
+	for _, store := range []string{"in Badger", withRecords, withStamps, afterUpgrade} {
 		s := scenario{name: store, script: func(w *world) {
-			w.FinishUpgrade() // The stamped calls of the first minutes after an upgrade still have records.
-			w.Refresh()
+			if store == afterUpgrade {
+				w.KeepRecordsAsAfterUpgrade()
+			}
 			w.KeepFirstTermFormat() // The values are no JSON.
 			script(w)
 		}}

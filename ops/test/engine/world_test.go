@@ -154,7 +154,6 @@ func (s *scenario) try(t *testing.T, p path, seed uint64) error {
 	}
 	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
 	config.Stamps = strings.HasPrefix(s.name, withStamps)
-	config.BeforeUpgrade = strings.Contains(s.name, beforeUpgrade)
 	return cluster.Try(t, p.of(config), func(c *cluster.Cluster) {
 		w.Cluster = c
 		w.a.Coordinator = c.Coordinators[0]

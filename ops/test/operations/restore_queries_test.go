@@ -54,19 +54,10 @@ func (s *chainSite) mustRestore(opts restore.Options, path string) *restore.Resu
 	return result
 }
 
-func TestBackup_PreviousReleaseReadsBackupsUntilTheFinish(t *testing.T) {
+func TestBackup_HasTheFormatsOfThePreviousRelease(t *testing.T) {
 	runChainSite(t, cluster.Config{BeforeUpgrade: true}, func(s *chainSite) {
-		full := s.backUp(false)
-		s.expect("formats without an index", s.formats(full), "5 6")
-
 		s.declare(ordersBy("*", "status"))
-		next := s.backUp(true)
-		s.expect("formats with an index", s.formats(next), "6 6")
-		s.expect("previous backup", next.Previous, full.Name)
-
-		s.FinishUpgrade()
-		s.made = nil // A new chain begins.
-		s.expect("formats after the finish", s.formats(s.backUp(false)), "8 7")
+		s.expect("formats", s.formats(s.backUp(false)), "8 7")
 	})
 }
 

@@ -26,6 +26,7 @@ type Query struct {
 	Reverse, Scan  bool
 	Count, Values  bool
 	Whole, Loop    bool
+	ForChange      bool
 	ByKey          bool     // ByKey also permits a Limit of up to coord.MaxScanPage.
 	AfterKey       string   // AfterKey continues a query with ByKey, instead of Token.
 	Keys           []string // Keys, unless nil, are the only candidates.
@@ -198,7 +199,7 @@ func (q *Query) check(after *coord.QueryCursor, maxKeys int) (request coord.Quer
 	request = coord.QueryRequest{
 		Tenant: q.Tenant, Prefix: q.Prefix, Where: q.Where, OrderBy: q.OrderBy, Reverse: q.Reverse, Scan: q.Scan,
 		Count: q.Count, GroupBy: q.GroupBy, Sum: q.Sum, Min: q.Min, Max: q.Max,
-		Values: q.Values || len(q.Include) > 0, Whole: q.Whole, Loop: q.Loop,
+		Values: q.Values || len(q.Include) > 0, Whole: q.Whole, Loop: q.Loop, ForChange: q.ForChange,
 		After: after, Offset: int(q.Offset), Limit: int(q.Limit), ByKey: q.ByKey, AfterKey: q.AfterKey,
 		Candidates: q.Keys, MaxVisited: int(q.MaxVisited), CountUpTo: int(q.CountUpTo),
 	}

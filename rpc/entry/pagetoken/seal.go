@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
-	"errors"
 	"strings"
 
 	"golang.org/x/crypto/chacha20poly1305"
@@ -24,19 +23,14 @@ const (
 	maxSealedToken = max(2*maxUniqueToken, MaxQueryBytes)
 )
 
-// ErrNoSecret means that another coordinator has sealed a token, and this one has yet to learn the secret.
-var ErrNoSecret = errors.New("the secret of page tokens is not known yet")
-
 // Secret seals page tokens, which applications pass on to their users. A page can end at a name that it does not
 // show, such as that of a deleted key, or the key and the ordered fields of a document that the conditions exclude.
-//
-// The Secret is empty before cluster version 8, because older coordinators cannot open a sealed token.
 type Secret string
 
 // Seal encrypts a token of this package, so that only Open with the same tenant can read it. The empty token stays
 // empty.
 func (s Secret) Seal(tenant, token string) string {
-	if s == "" || token == "" {
+	if token == "" {
 		return token
 	}
 	raw, _ := base64.RawURLEncoding.DecodeString(token) // This package has encoded the token.
@@ -52,18 +46,17 @@ func (s Secret) Seal(tenant, token string) string {
 	return base64.RawURLEncoding.EncodeToString(s.cipher().Seal(header, nonce, padded, []byte(tenant)))
 }
 
-// Open is the inverse of Seal. It returns a token that is not sealed as it is, so that a listing which has begun
-// before cluster version 8 goes on.
+// Open is the inverse of Seal.
 func (s Secret) Open(tenant, token string) (string, error) {
+	if token == "" {
+		return token, nil
+	}
 	if len(token) > maxSealedToken {
 		return "", errPageToken
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(strings.TrimRight(token, "="))
 	if err != nil || len(raw) <= 1+nonceBytes || raw[0] != tokenSealed {
-		return token, nil // The parser of the token's kind judges it.
-	}
-	if s == "" {
-		return "", ErrNoSecret
+		return "", errPageToken
 	}
 
 	padded, err := s.cipher().Open(nil, raw[1:1+nonceBytes], raw[1+nonceBytes:], []byte(tenant))

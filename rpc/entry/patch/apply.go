@@ -12,7 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/term"
 )
 
-// These are the kinds of a Refusal.
+// These are the kinds of a Refusal, beside coord.ErrNotComparable.
 var (
 	ErrUnmet     = errors.New("condition not met")
 	ErrWrongType = errors.New("wrong type")
@@ -78,12 +78,17 @@ func (p *Patch) testWhere(document []byte, budget *coord.Budget) error {
 	if len(p.where) == 0 {
 		return nil
 	}
-	d := term.Document{Format: p.format, Spend: budget.SpendAgain}
+	d := term.Document{Format: p.format, ForChange: true, Spend: budget.SpendAgain}
 	d.Read(document, p.where.Fields())
-	unmet := p.where.Unmet(&d)
+	verdict := p.where.Judge(&d)
+	unmet := verdict.Unmet
 	switch {
-	case d.Err() != nil || unmet == nil:
+	case d.Err() != nil:
 		return d.Err()
+	case verdict.Misfit != nil:
+		return refuse(coord.ErrNotComparable, "%s", verdict.Misfit)
+	case unmet == nil:
+		return nil
 	case unmet.Operator == "or":
 		return refuse(ErrUnmet, `the value meets no alternative of an "or" of where`)
 	}

@@ -102,13 +102,13 @@ func (f *field) firstEdit() *field {
 }
 
 // Parse validates the JSON text of a patch. An error wraps coord.ErrInvalidRequest. It names the field, but no value.
-func Parse(text string, dialect term.Dialect) (*Patch, error) {
+func Parse(text string, format coord.TermFormat) (*Patch, error) {
 	whole := jsontext.Value(text)
 	if whole.Kind() != '{' || !whole.IsValid(lenient()) {
 		return nil, check.Invalid("patch is no valid JSON object, want one such as %s", example)
 	}
 
-	p := parser{Decoder: newDecoder(whole), dialect: dialect, patch: &Patch{format: dialect.Format}}
+	p := parser{Decoder: newDecoder(whole), patch: &Patch{format: format}}
 	var seen []string
 	p.skipDelimiter()
 	for p.PeekKind() != '}' {
@@ -125,8 +125,8 @@ func Parse(text string, dialect term.Dialect) (*Patch, error) {
 }
 
 // CheckEdits is like Parse for the patch of many keys, which must have an edit, and nothing else.
-func CheckEdits(text string, dialect term.Dialect) error {
-	p, err := Parse(text, dialect)
+func CheckEdits(text string, format coord.TermFormat) error {
+	p, err := Parse(text, format)
 	switch {
 	case err != nil:
 		return err
@@ -151,9 +151,8 @@ func newDecoder(text []byte) *jsontext.Decoder {
 // parser reads a patch whose syntax has been checked, so its decoder cannot fail.
 type parser struct {
 	*jsontext.Decoder
-	dialect term.Dialect
-	patch   *Patch
-	edits   int
+	patch *Patch
+	edits int
 }
 
 func (p *parser) skipDelimiter() { _, _ = p.ReadToken() }
@@ -173,7 +172,7 @@ func (p *parser) readPart(name string) (err error) {
 	case opRemove:
 		return p.readRemovals()
 	case "where":
-		p.patch.where, err = term.ParseFilter(string(p.next()), p.dialect)
+		p.patch.where, err = term.ParseFilter(string(p.next()), p.patch.format)
 		return err
 	case "initial":
 		return p.readInitial()

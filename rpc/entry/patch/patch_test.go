@@ -18,11 +18,11 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
 
-var dialect = term.Dialect{Format: coord.TermFormat2}
+const format = coord.NewestTermFormat
 
 func apply(t *testing.T, document, text string) (string, patch.Sums, error) {
 	t.Helper()
-	p, err := patch.Parse(text, dialect)
+	p, err := patch.Parse(text, format)
 	if err != nil {
 		t.Fatalf("%s: %v", text, err)
 	}
@@ -208,7 +208,7 @@ func TestMalformedPatchesShowARightForm(t *testing.T) {
 		`{"remove":[` + strings.Join(many, ",") + `]}`: `too many edits, want at most 64`,
 		`{"set":{"a":` + deep + `}}`:                   `"a" is nested too deeply`,
 	} {
-		_, err := patch.Parse(text, dialect)
+		_, err := patch.Parse(text, format)
 		if !errors.Is(err, coord.ErrInvalidRequest) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60s: %v; want %s", text, err, want)
 		}
@@ -217,7 +217,7 @@ func TestMalformedPatchesShowARightForm(t *testing.T) {
 
 func TestEachFurtherConditionSpendsItsField(t *testing.T) {
 	array := "[" + strings.Repeat("1,", coord.CheapBytes) + "1]"
-	p, _ := patch.Parse(`{"where":[["a[]","!=",2],["a[]",">",0],["a[]","<",2]],"set":{"b":1}}`, dialect)
+	p, _ := patch.Parse(`{"where":[["a[]","!=",2],["a[]",">",0],["a[]","<",2]],"set":{"b":1}}`, format)
 	meter := new(fakemeter.Meter)
 	budget := coord.Budget{Meter: meter, Deadline: time.Now().Add(time.Hour), AwaitCPUSlot: func() error { return nil }}
 	_, _, err := p.Apply([]byte(`{"a":`+array+`}`), &budget)
@@ -231,7 +231,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(`{"a": 1, "b": {"c": [1.10], "d": null}, "a": 2}`, `{"add":{"a":0.5},"append":{"b.c":1},"remove":["b.d"]}`)
 	f.Add(` { "\u0061" : "x" , "z":-0 } `, `{"where":{"z":0},"set":{"n.m":{"k":null}},"remove":["a"]}`)
 	f.Fuzz(func(t *testing.T, document, text string) {
-		p, err := patch.Parse(text, dialect)
+		p, err := patch.Parse(text, format)
 		if err != nil {
 			return
 		}
@@ -243,7 +243,7 @@ func FuzzApply(f *testing.F) {
 			t.Fatalf("the result %q is no JSON object", changed)
 		}
 		edited := editedPaths(t, text)
-		before := untouched(term.SkipMark([]byte(document), dialect.Format), "", edited)
+		before := untouched(term.SkipMark([]byte(document), format), "", edited)
 		if after := untouched(changed, "", edited); !slices.Equal(before, after) {
 			t.Fatalf("the untouched members were %q, and are %q", before, after)
 		}

@@ -7,6 +7,7 @@
 //
 //   - A key is changed only if it meets the conditions at the moment of the change. So two rivals never both take a
 //     key whose change makes it stop matching.
+//   - No key is changed for a result that was not meant (see term.Misfit).
 //   - A patch walks in the order of keys, which no write can move. So it changes no key twice, and misses none that
 //     matches throughout.
 //   - A portion takes effect at most once. Its retry finds other candidates, or none, and runs the transaction anyway,
@@ -23,6 +24,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -50,7 +52,7 @@ func Change(
 	if err := entry.CallOf(ctx).Caller.MayWrite(req.TenantId, req.Prefix); err != nil {
 		return nil, "", err
 	}
-	c := &change{gate: gate, request: req, dialect: gate.Dialect(), limit: math.MaxInt}
+	c := &change{gate: gate, request: req, format: gate.TermFormat(), limit: math.MaxInt}
 	if err := gate.Prepare(ctx, req.TenantId, len(req.Where)+len(req.Patch), c.compile); err != nil {
 		return nil, "", err
 	}
@@ -62,9 +64,11 @@ func Change(
 type change struct {
 	gate    *entry.Gate
 	request *pb.ChangeWhereRequest
-	dialect term.Dialect
+	format  coord.TermFormat
 	where   term.Filter
-	limit   int // limit is math.MaxInt if the request has none.
+	order   []string // order has the fields of the request's order, without their directions.
+	fields  []string // fields has those of where and order.
+	limit   int      // limit is math.MaxInt if the request has none.
 	from    cursor
 	follow  string
 }
@@ -79,7 +83,7 @@ func (c *change) compile() (err error) {
 		return err
 	}
 
-	if c.where, err = term.ParseFilter(req.Where, c.dialect); err != nil {
+	if c.where, err = term.ParseFilter(req.Where, c.format); err != nil {
 		return err
 	}
 	if len(c.where) == 0 && req.Delete {
@@ -90,9 +94,14 @@ func (c *change) compile() (err error) {
 			"give a condition that they all meet, such as id != null")
 	}
 	if !c.where.Restricts() {
-		return check.Invalid(`where, an alternative of "or" or a "some" restricts nothing: it is empty, or has only ` +
+		return check.Invalid(`where, an alternative of "or" or a "some" restricts nothing: it has only ` +
 			`an empty not_in or an empty text to search for; want a condition that keeps some keys unchanged`)
 	}
+
+	for _, field := range req.OrderBy {
+		c.order = append(c.order, strings.TrimPrefix(field, "-"))
+	}
+	c.fields = append(c.where.Fields(), c.order...)
 	c.from, err = parseCursor(req.PageToken)
 	return err
 }
@@ -120,7 +129,7 @@ func (c *change) check() error {
 	case req.Delete:
 		return nil
 	}
-	return patch.CheckEdits(req.Patch, c.dialect)
+	return patch.CheckEdits(req.Patch, c.format)
 }
 
 func (c *change) stamp() coord.Stamp { return coord.Stamp(c.request.StampMs) }

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
@@ -89,15 +90,20 @@ func (t *transaction) response() *pb.ChangeWhereResponse {
 // execution is one run of a transaction.
 type execution struct {
 	*transaction
+	document term.Document
 	result   *pb.ChangeWhereResponse
 	returned int // returned is the size of the records so far.
 }
 
 // run implements coord.TransactionFunc.
 func (t *transaction) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
+	if t.found.misfit != nil {
+		return nil, nil, t.found.misfit
+	}
 	c := t.change
 	t.unremembered = nil
 	x := &execution{transaction: t, result: new(pb.ChangeWhereResponse)}
+	x.document = term.Document{Format: c.format, ForChange: true, Spend: t.Budget.SpendAgain}
 	keys := coord.NewDraft(view, &t.Budget)
 
 	tested := 0
@@ -141,7 +147,7 @@ func (x *execution) changeOf(key string, found coord.State, view coord.ReadView)
 	if x.change.request.Delete {
 		return coord.Mutation{Kind: coord.MutationDelete}, nil
 	}
-	update, err := entry.PatchStep(key, x.change.request.Patch, x.change.dialect, &x.Budget)
+	update, err := entry.PatchStep(key, x.change.request.Patch, x.change.format, &x.Budget)
 	if err != nil {
 		return coord.Mutation{}, err
 	}

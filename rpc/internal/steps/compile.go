@@ -128,7 +128,7 @@ func (p *Program) compileUpdate(m *pb.Step) (coord.UpdateFunc, error) {
 	case m.Kind == pb.Step_KIND_PATCH && m.SizeVT() != onlyPatch.SizeVT():
 		fault = "KIND_PATCH has other fields, want only key, patch and returning; a patch keeps the expiry"
 	case m.Kind == pb.Step_KIND_PATCH:
-		return entry.PatchStep(m.Key, m.Patch, p.gate.Dialect(), &p.Budget)
+		return entry.PatchStep(m.Key, m.Patch, p.gate.TermFormat(), &p.Budget)
 	case m.Patch != "" || m.Returning:
 		fault = "patch or returning is set, want them only for KIND_PATCH"
 	case m.Range != nil || m.IncludeValues:

@@ -611,7 +611,7 @@ type Operation struct {
 	First     int64       `protobuf:"fixed64,26,opt,name=first,proto3" json:"first,omitempty"`
 	Continues bool        `protobuf:"varint,27,opt,name=continues,proto3" json:"continues,omitempty"`               // only in LargeRound: the next request has further round_keys
 	MaxValue  uint32      `protobuf:"varint,28,opt,name=max_value,json=maxValue,proto3" json:"max_value,omitempty"` // of a read: the reply may omit a value with more bytes; 0: no limit
-	// Of a prepare, from cluster version 8: the named version about which it asks. See Reply.admitted.
+	// Of a prepare: the named version about which it asks. See Reply.admitted.
 	AsksTimestamp  int64  `protobuf:"fixed64,29,opt,name=asks_timestamp,json=asksTimestamp,proto3" json:"asks_timestamp,omitempty"`
 	AsksHash       uint64 `protobuf:"fixed64,30,opt,name=asks_hash,json=asksHash,proto3" json:"asks_hash,omitempty"`
 	CatalogSummary bool   `protobuf:"varint,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // asks for Reply.catalog_summary instead of a key; the kind is KIND_HEAD
@@ -3049,7 +3049,8 @@ type ScanResponse struct {
 	ReadBytes       int64                  `protobuf:"varint,31,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"` // the size of the records that a scan by token has visited
 	Marks           []*MarkedKey           `protobuf:"bytes,34,rep,name=marks,proto3" json:"marks,omitempty"`                           // coord.ScanPage.Opaque
 	MoreMarks       bool                   `protobuf:"varint,35,opt,name=more_marks,json=moreMarks,proto3" json:"more_marks,omitempty"`
-	Quiet           int64                  `protobuf:"varint,36,opt,name=quiet,proto3" json:"quiet,omitempty"` // nanoseconds; coord.ScanPage.Quiet
+	HasArrayMarks   bool                   `protobuf:"varint,40,opt,name=has_array_marks,json=hasArrayMarks,proto3" json:"has_array_marks,omitempty"` // coord.ScanPage.HasMarks
+	Quiet           int64                  `protobuf:"varint,36,opt,name=quiet,proto3" json:"quiet,omitempty"`                                        // nanoseconds; coord.ScanPage.Quiet
 	Check           *Check                 `protobuf:"bytes,37,opt,name=check,proto3" json:"check,omitempty"`
 	SummaryItems    uint32                 `protobuf:"varint,38,opt,name=summary_items,json=summaryItems,proto3" json:"summary_items,omitempty"` // coord.ScanPage.Summary, beside a digest
 	SummaryFirstEnd int64                  `protobuf:"varint,39,opt,name=summary_first_end,json=summaryFirstEnd,proto3" json:"summary_first_end,omitempty"`
@@ -3167,6 +3168,13 @@ func (x *ScanResponse) GetMarks() []*MarkedKey {
 func (x *ScanResponse) GetMoreMarks() bool {
 	if x != nil {
 		return x.MoreMarks
+	}
+	return false
+}
+
+func (x *ScanResponse) GetHasArrayMarks() bool {
+	if x != nil {
+		return x.HasArrayMarks
 	}
 	return false
 }
@@ -6716,7 +6724,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
 	"\x04Span\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\"\xb9\x05\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\"\xe1\x05\n" +
 	"\fScanResponse\x121\n" +
 	"\x05items\x18\x01 \x03(\v2\x1b.pairdb.storage.v1.ScanItemR\x05items\x12/\n" +
 	"\x04next\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.PositionR\x04next\x12)\n" +
@@ -6732,7 +6740,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"read_bytes\x18\x1f \x01(\x03R\treadBytes\x122\n" +
 	"\x05marks\x18\" \x03(\v2\x1c.pairdb.storage.v1.MarkedKeyR\x05marks\x12\x1d\n" +
 	"\n" +
-	"more_marks\x18# \x01(\bR\tmoreMarks\x12\x14\n" +
+	"more_marks\x18# \x01(\bR\tmoreMarks\x12&\n" +
+	"\x0fhas_array_marks\x18( \x01(\bR\rhasArrayMarks\x12\x14\n" +
 	"\x05quiet\x18$ \x01(\x03R\x05quiet\x12.\n" +
 	"\x05check\x18% \x01(\v2\x18.pairdb.storage.v1.CheckR\x05check\x12#\n" +
 	"\rsummary_items\x18& \x01(\rR\fsummaryItems\x12*\n" +

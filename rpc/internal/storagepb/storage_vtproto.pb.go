@@ -2661,6 +2661,18 @@ func (m *ScanResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.HasArrayMarks {
+		i--
+		if m.HasArrayMarks {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xc0
+	}
 	if m.SummaryFirstEnd != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SummaryFirstEnd))
 		i--
@@ -7170,6 +7182,9 @@ func (m *ScanResponse) SizeVT() (n int) {
 	}
 	if m.SummaryFirstEnd != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.SummaryFirstEnd))
+	}
+	if m.HasArrayMarks {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -15143,6 +15158,26 @@ func (m *ScanResponse) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 40:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field HasArrayMarks", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.HasArrayMarks = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -10,7 +10,7 @@ import (
 // tenantStates checks that a tenant from before the column gets a state, which every kind of statement keeps.
 func tenantStates(f fixture) {
 	ctx := f.Context()
-	f.must(f.raise(f.store, coord.ClusterVersion7))
+	f.must(f.raise(f.store, coord.ClusterVersion8-1))
 	_, err := f.store.CreateTenant(ctx, coord.TenantSpec{ID: "old", ReplicationFactor: 3}, 0)
 	f.must(err)
 	_, err = f.store.SetTenant(ctx, "old", coord.SettingsChange{Frozen: new(true)})

@@ -66,22 +66,25 @@ func (r *Reader) Close(now time.Duration) {
 	}
 }
 
-// OpaqueKeys returns up to coord.MaxOpaqueKeys opaque keys of the request's prefix, and reports whether there are more.
-func (r *Reader) OpaqueKeys() (keys []coord.OpaqueKey, more bool, err error) {
+// OpaqueKeys gives a page up to coord.MaxOpaqueKeys opaque keys of the request's prefix. The marks follow those rows,
+// so the same walk shows whether there are any.
+func (r *Reader) OpaqueKeys(page *coord.ScanPage) error {
 	if r.skipsOpaque {
-		return nil, false, nil
+		return nil
 	}
 	w := r.newWalk(r.iterators[0], "", term.WithPrefix(opaqueTerm), false)
 	for w.next(); w.valid; w.next() {
-		if len(keys) == coord.MaxOpaqueKeys {
-			return keys, true, nil
+		page.HasMarks = bytes.HasPrefix(w.name(), []byte(term.ArrayMark))
+		page.MoreOpaque = !page.HasMarks && len(page.Opaque) == coord.MaxOpaqueKeys
+		if page.HasMarks || page.MoreOpaque {
+			return nil
 		}
 		at, locked := w.row()
 		timestamp := int64(binary.BigEndian.Uint64(w.name()[len(opaqueTerm):]))
 		at.Key = coord.KeyOfEntry(at.Key)
-		keys = append(keys, coord.OpaqueKey{Position: at, Locked: locked[0] != 0, Timestamp: timestamp})
+		page.Opaque = append(page.Opaque, coord.OpaqueKey{Position: at, Locked: locked[0] != 0, Timestamp: timestamp})
 	}
-	return keys, false, w.err
+	return w.err
 }
 
 // Entries passes the request's entries to visit, in order, until visit returns false or fails.
@@ -154,7 +157,7 @@ func (r *Reader) beginWalks() (walks []*walk, err error) {
 			r.iterators = append(r.iterators, clone)
 		}
 		if fixed == "" {
-			names.Low = max(names.Low, term.All().Low) // The rows of opaque keys lie below.
+			names.Low = max(names.Low, term.All().Low) // The rows of opaque keys and the marks lie below.
 		}
 		walks = append(walks, r.newWalk(r.iterators[i], fixed, names, reverse))
 	}

@@ -20,7 +20,8 @@ const (
 	termsRow = 't'
 )
 
-// opaqueTerm begins the term in an opaque key's row. It is below all other terms.
+// opaqueTerm begins the term in an opaque key's row. It is below all other terms. A timestamp follows, which is not
+// negative, so these rows also precede those with term.ArrayMark.
 const opaqueTerm = "\x00"
 
 const tokenBytes = 8
@@ -83,6 +84,10 @@ func (s *Set) Replace(b *layout.Batch, x *Index, key *coord.Position, before, af
 			died = true
 		}
 	}
+	if before.Marked && !after.Marked {
+		b.Remove(rowOf(term.ArrayMark))
+		died = true
+	}
 	if before.opaque() {
 		b.Remove(rowOf(before.opaqueRowTerm()))
 	}
@@ -94,6 +99,10 @@ func (s *Set) Replace(b *layout.Batch, x *Index, key *coord.Position, before, af
 		if !before.shares(after, element) {
 			s.added.add(key.Keyspace, s.row)
 		}
+	}
+	if after.Marked {
+		b.Put(rowOf(term.ArrayMark), s.value)
+		s.added.add(key.Keyspace, s.row)
 	}
 	if after.opaque() {
 		b.Put(rowOf(after.opaqueRowTerm()), append(s.value[:tokenBytes], flag(after.Locked)))
@@ -113,9 +122,15 @@ func (x *Index) termsRowOf(key *coord.Position) []byte {
 	return appendName(x.appendRow(nil, termsRow), key.Keyspace, key.Key)
 }
 
-// encodeTerms returns a flag for Crowded, and then Before, After and the elements, each after its length.
+// These are the bits of the first byte in a row of terms.
+const (
+	crowdedBit = 1 << iota
+	markedBit
+)
+
+// encodeTerms returns a byte for Crowded and Marked, and then Before, After and the elements, each after its length.
 func encodeTerms(e *term.Entries) []byte {
-	row := []byte{flag(e.Crowded)}
+	row := []byte{flag(e.Crowded)*crowdedBit | flag(e.Marked)*markedBit}
 	for _, part := range append([]string{e.Before, e.After}, e.Elements...) {
 		row = append(binary.AppendUvarint(row, uint64(len(part))), part...)
 	}
@@ -138,5 +153,8 @@ func (x *Index) StoredTerms(r pebble.Reader, key *coord.Position) (term.Entries,
 		parts = append(parts, string(rest[:length]))
 		rest = rest[length:]
 	}
-	return term.Entries{Crowded: row[0] != 0, Before: parts[0], After: parts[1], Elements: parts[2:]}, nil
+	return term.Entries{
+		Before: parts[0], After: parts[1], Elements: parts[2:],
+		Crowded: row[0]&crowdedBit != 0, Marked: row[0]&markedBit != 0,
+	}, nil
 }

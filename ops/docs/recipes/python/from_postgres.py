@@ -29,7 +29,7 @@ SET_UP_SESSION = """
 """
 CONVERSIONS = {"money": "numeric", "bpchar": "text"}  # bpchar is char(n).
 NUMBER_TYPES = {"int2", "int4", "int8", "numeric", "float4", "float8"}
-PLAIN_TYPES = NUMBER_TYPES | {"bool", "text", "varchar", "json", "jsonb", "timestamptz"}
+PLAIN_TYPES = NUMBER_TYPES | {"bool", "text", "varchar", "json", "jsonb", "timestamptz", "date"}
 
 Row = tuple[str, bytes]  # a key and its value
 

@@ -22,7 +22,7 @@ import (
 const (
 	// A release neither continues nor removes a backup whose manifest has a higher format than it knows.
 	firstManifestFormat    = 1
-	previousManifestFormat = 6 // previousManifestFormat is written until the upgrade is finished.
+	previousManifestFormat = 6 // previousManifestFormat is the last one of backups without records.
 	manifestFormat         = 7 // manifestFormat is that of backups with idempotency records and revocations.
 
 	maxNumber   = 1 << 53  // maxNumber limits Place.Number, so that the next number cannot overflow.

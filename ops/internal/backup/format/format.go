@@ -153,8 +153,8 @@ type Revocation struct {
 	Before  int64  `json:"before"`
 }
 
-// headerFormat returns the format in the header of a file with these contents. A new backup has formatRecords once the
-// upgrade is finished. Until then, the previous release must read it, and takes any other number for damage.
+// headerFormat returns the format in the header of a file with these contents. A new backup has formatRecords, and
+// a reader takes any other number than this for damage.
 func (c *Contents) headerFormat() uint32 {
 	switch {
 	case c.Records:

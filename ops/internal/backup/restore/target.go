@@ -66,10 +66,6 @@ func (r *job) findTargets(ctx context.Context) (targets []*target, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	if v := coord.ClusterVersion(cluster.GetClusterVersion()); v != 0 && v < coord.ClusterVersion8 {
-		return nil, errors.New("a restore closes its tenants, which needs release 0.8.0 everywhere, and then: " +
-			"coordinator upgrade finish")
-	}
 	deletions, err := r.deletions(ctx)
 	if err != nil {
 		return nil, err

@@ -44,16 +44,13 @@ func (b *backupJob) selectedTenants(ctx context.Context) ([]*pb.GetTenantRespons
 }
 
 // listTenants finds the tenants' settings, and concludes from both sides of the cut what they were at the cut.
-func (b *backupJob) listTenants(ctx context.Context, c *format.Contents) error {
+func (b *backupJob) listTenants(ctx context.Context) error {
 	afterCut, err := b.pinKeyspaces(ctx)
 	b.listed = make(map[string]*format.Tenant, len(afterCut))
 	b.halfRestored = map[string]bool{}
 	for id, after := range afterCut {
 		t := settingsOf(after)
 		b.listed[id] = t
-		if !c.Records {
-			continue
-		}
 
 		before := b.beforeCut[id]
 		t.Frozen = before.GetFrozen() && after.GetFrozen()
@@ -71,9 +68,6 @@ func (b *backupJob) listTenants(ctx context.Context, c *format.Contents) error {
 
 // listRevocations adds the revocations to the contents. They are read after the cut, and so miss none before it.
 func (b *backupJob) listRevocations(ctx context.Context, c *format.Contents) error {
-	if !c.Records {
-		return nil
-	}
 	list, err := remote.Call(ctx, b.conn, b.conn.ListRevocations,
 		&pb.ListRevocationsRequest{AcceptDataLoss: c.DataLoss})
 	if err != nil {
@@ -92,7 +86,7 @@ func (b *backupJob) listRevocations(ctx context.Context, c *format.Contents) err
 
 // list adds the tenants, the revocations and the storage nodes to the contents of a backup.
 func (b *backupJob) list(ctx context.Context, c *format.Contents) error {
-	if err := b.listTenants(ctx, c); err != nil {
+	if err := b.listTenants(ctx); err != nil {
 		return err
 	}
 	if err := b.listRevocations(ctx, c); err != nil {

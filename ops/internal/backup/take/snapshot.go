@@ -4,7 +4,6 @@ import (
 	"context"
 	"uuid"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/format"
 	"github.com/pairdb/coordinator/ops/internal/backup/source"
 	"github.com/pairdb/coordinator/ops/internal/remote"
@@ -28,8 +27,7 @@ func (b *backupJob) begin(ctx context.Context) error {
 	}
 	c := &format.Contents{
 		ID: uuid.NewV4().String(), CreatedAt: begun.GetMomentMs() / 1000, Only: b.opts.Tenant,
-		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss, Indexed: true,
-		Records: coord.ClusterVersion(begun.GetClusterVersion()) >= coord.ClusterVersion8,
+		Cluster: begun.GetClusterId(), DataLoss: b.opts.AcceptDataLoss, Indexed: true, Records: true,
 	}
 	for _, defined := range begun.GetIndexes() {
 		if x := format.DefinitionOf(defined); c.Only == "" || x.Tenants.Match(c.Only) {

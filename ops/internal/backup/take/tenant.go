@@ -124,7 +124,7 @@ func (b *backupJob) writeTenant(ctx context.Context, id string) (cause, err erro
 	}
 	req := &pb.ExportVersionsRequest{
 		TenantId: id, Snapshot: b.snapshot, ClusterId: b.contents.Cluster,
-		Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss, IncludeRecords: b.contents.Records,
+		Keyspace: t.Keyspace, AcceptDataLoss: b.contents.DataLoss, IncludeRecords: true,
 	}
 	// Only changes are exported, unless the tenant was created after the previous backup or is missing
 	// from that backup.

@@ -24,7 +24,7 @@ func (w *Writer) engine(s coord.Counters) {
 	w.Counter("coordinator_query_reads_total",
 		"Keys that queries have read at quorum, because they were large, locked, crowded or changing.", s.QueryReads)
 	w.Counter("coordinator_query_advice_total",
-		"Pages and counts that have visited over 1,000 entries, and 100 for each result. Their responses have advice.",
+		"Pages and counts with advice, because they were wasteful, or have met an array that lacks its [].",
 		s.QueryAdvice)
 	w.Counter("coordinator_page_claims_total",
 		"Pages, counts and batch reads that have held back writers, because their keys never rested.", s.PageClaims)

@@ -153,12 +153,12 @@ func TestDevModeUpgradesItsDirectory(t *testing.T) {
 
 func TestDevModeServesUntilItCanFinishTheUpgrade(t *testing.T) {
 	t.Parallel()
-	c := thaw(t, filepath.Join(releases, "0.7.0"), withBadger)
+	c := thaw(t, filepath.Join(releases, "0.8.0"), withBadger)
 	announceOldCoordinator := func(ttl time.Duration) {
 		metadata := c.stores.openMetadata(t)
 		defer metadata.Close()
 		old := coord.RunningCoordinator{
-			Writer: coord.Writer{ID: "killed", Incarnation: 1}, Version: "0.7.0", StartedAt: time.Now(),
+			Writer: coord.Writer{ID: "killed", Incarnation: 1}, Version: "0.8.0", StartedAt: time.Now(),
 			Supports: coord.ClusterVersions{Oldest: coord.OldestClusterVersion, Newest: coord.OldestClusterVersion},
 		}
 		must.Succeed(t, metadata.Announce(t.Context(), old, ttl))

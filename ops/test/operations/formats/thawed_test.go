@@ -21,7 +21,7 @@ import (
 )
 
 // isDormant reports whether the cluster of a release has a version below coord.OldestClusterVersion.
-func isDormant(release string) bool { return !hasVersion7(release) }
+func isDormant(release string) bool { return !hasVersion8(release) }
 
 // thawed is a frozen cluster that runs with this build.
 type thawed struct {

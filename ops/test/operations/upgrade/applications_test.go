@@ -24,7 +24,7 @@ const thisTree = "../../../.."
 type application struct {
 	t        *testing.T
 	language string
-	old, new *drivers.Driver
+	new      *drivers.Driver
 	current  atomic.Pointer[drivers.Driver]
 	counter  int
 }
@@ -33,9 +33,8 @@ type application struct {
 func startApplications(c *harness.Cluster, l *harness.Load) (all []*application) {
 	for _, language := range []string{"go", "python", "typescript"} {
 		a := &application{t: c.T, language: language}
-		a.old = a.connect(c, *oldTree)
 		a.new = a.connect(c, thisTree)
-		a.current.Store(a.old)
+		a.current.Store(a.connect(c, *oldTree))
 		l.Run(1, 5*time.Millisecond, a.increment, a.query)
 		all = append(all, a)
 	}
@@ -101,17 +100,4 @@ func (a *application) query(_, n int) error {
 		return fmt.Errorf("the query in %s for %s has got %+v", a.language, state, reply)
 	}
 	return nil
-}
-
-// checkOldClient expects, after the finish, that a client from before cluster version 8 is refused its operators.
-// That also proves that the application has begun with such a client.
-func (a *application) checkOldClient(version uint32) {
-	if version >= uint32(coord.ClusterVersion8) {
-		return
-	}
-	reply := a.callWith(a.old, drivers.Request{Op: "query", Key: "order/", Value: "open"})
-	if reply.Reason != "INVALID_REQUEST" {
-		a.t.Errorf("the old client for %s has got %+v, want a refusal", a.language, reply)
-	}
-	a.t.Logf("the old client for %s says: %s", a.language, reply.Error)
 }

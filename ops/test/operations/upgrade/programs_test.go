@@ -124,9 +124,6 @@ func TestUpgrade(t *testing.T) {
 		t.Fatalf("the cluster has version %d, want %d", now, target)
 	}
 	awaitRebuild(c, l)
-	for _, a := range applications {
-		a.checkOldClient(before)
-	}
 	listed.check()
 	c.Coordinators[0].Run(strings.Fields(createElementsIndex)...)
 	checkAfterFinish(t, all)

@@ -23,9 +23,9 @@ func storedUsers() int { return *storedKeys/10 + 1 }
 
 func userKey(i int) string { return fmt.Sprint("user/", i) }
 
-// userValue has a time with a space, which an index from before cluster version 8 holds as text.
+// userValue has a time without a zone, which an index from before cluster version 9 holds as text.
 func userValue(i int) string {
-	return fmt.Sprintf(`{"email": "%d@example.com", "joined": "2026-05-01 12:00:00+00"}`, i)
+	return fmt.Sprintf(`{"email": "%d@example.com", "joined": "2026-05-01 12:00:00"}`, i)
 }
 
 // storeUsers loads the users, and declares their indexes with the command line of a program.

@@ -110,7 +110,7 @@ func TestPatchesAgreeWithPostgres(t *testing.T) {
 	for range cases {
 		document := source.patchable(0)
 		text, sql := source.patch()
-		changed, _, refusal := must.Value(patch.Parse(text, term.Dialect{}))(t).Apply([]byte(document), nil)
+		changed, _, refusal := must.Value(patch.Parse(text, coord.NewestTermFormat))(t).Apply([]byte(document), nil)
 		if refusal != nil && strings.Contains(refusal.Error(), "outsized") {
 			continue // Postgres has no such limit.
 		}

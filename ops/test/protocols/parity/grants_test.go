@@ -221,6 +221,7 @@ func TestListingLiesWithinOneGrant(t *testing.T) {
 	attack(t, func(s *site, token string) {
 		c := connectGRPC(s, token).(*grpcClient)
 		byToken := pagetoken.ForKeys(&coord.KeysRequest{Tenant: cluster.Tenant}, new(coord.Cursor))
+		byToken = s.gate.SealPageToken(cluster.Tenant, byToken)
 		for r, reason := range map[*pb.ListKeysRequest]string{
 			{Prefix: "in/", After: "z", Reverse: true, Delimiter: "/", IncludeMetadata: true}: "",
 
@@ -271,8 +272,9 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 		request := &coord.KeysRequest{Tenant: cluster.Tenant}
 		var listed, scanned []string
 		for after := new(coord.Cursor); after != nil; {
+			sealed := s.gate.SealPageToken(cluster.Tenant, pagetoken.ForKeys(request, after))
 			page, err := c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{
-				TenantId: cluster.Tenant, Prefix: "in/", PageToken: pagetoken.ForKeys(request, after),
+				TenantId: cluster.Tenant, Prefix: "in/", PageToken: sealed,
 			})
 			must.Succeed(s.t, err)
 			listed = append(listed, page.Keys...)

@@ -207,7 +207,7 @@ func TestScanFoldersWithMetadata(t *testing.T) {
 		must.Succeed(t, err)
 		a, err := stream.Recv()
 		must.Succeed(t, err)
-		if fmt.Sprint(a.Keys, a.Prefixes, a.Delimiter, a.After) != "[c] [b/]/a" || a.Metadata[0].Size != 2 {
+		if fmt.Sprint(a.Keys, a.Prefixes) != "[c] [b/]" || a.Metadata[0].Size != 2 {
 			t.Errorf("got %v", a)
 		}
 		r.Raw = true

@@ -46,15 +46,15 @@ func TestGroupsAreAlikeOnEveryRoute(t *testing.T) {
 func TestGroupedCountIsWholeOrAnError(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		s.putDocument("d/1", `{"a":1}`)
-		s.putDocument("d/2", `{"a":["secret"],"many":[`+strings.Join(numbered("", coord.MaxGroups+1), ",")+`]}`)
+		s.putDocument("d/2", `{"a":{"secret":1},"many":[`+strings.Join(numbered("", coord.MaxGroups+1), ",")+`]}`)
 		long := strings.Repeat("x", 4000)
 		s.putDocument("d/3", `{"long":"`+long+`","some":[`+strings.Join(numbered("", 999), ",")+`]}`)
 		query := queriers(s, "")["gRPC"]
 		for fields, want := range map[string]string{
-			`"count":true,"count_by":["a"]`:             `in the key "d/2", the field "a" is an object, an array`,
+			`"count":true,"count_by":["a"]`:             `in the key "d/2", the field "a" is an object`,
 			`"count":true,"count_by":["many[]"]`:        "more than 10000 groups",
 			`"count":true,"count_by":["long","some[]"]`: `the groups of the key "d/3" have`,
-			`"count":true,"count_by":["a[]","b[].c"]`:   "several fields have []",
+			`"count":true,"count_by":["a[]","b[].c"]`:   "several fields with []",
 			`"count":true,"count_by":["a","b","c","d"]`: "want at most 3",
 			`"count_by":["a"]`:                          "want count too",
 		} {

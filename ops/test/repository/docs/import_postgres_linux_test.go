@@ -191,7 +191,6 @@ func TestImportNamesExactlyTheColumnsThatAnswerDifferently(t *testing.T) {
 		"'priority' has the type enum",
 		"'grades' has the type enum",
 		"'wait' has the type interval",
-		"'day' has the type date",
 		"'created' has the type timestamp",
 		"'email' has the type citext",
 		"'token' has the type uuid",

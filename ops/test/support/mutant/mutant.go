@@ -4,8 +4,13 @@
 // The script go.sh runs the go command on the patched product, and "make planted" runs the tests.
 package mutant
 
+import "sync/atomic"
+
 // Planted is the bug that is active in a patched product. A Test sets Planted while nothing else runs.
 var Planted Bug
+
+// WithoutRounds makes each page of a patched product a single scan, as the search for a unique value is.
+var WithoutRounds atomic.Bool
 
 // Bug is one bug that can be planted. Its value is a sentence that says what goes wrong.
 type Bug string

@@ -83,7 +83,7 @@ class NotUnique(PairDBError):
 
 
 class NotComparable(InvalidRequest):
-    """A unique index cannot compare the value of a write, such as invalid JSON, or an object in its field."""
+    """A unique index, a change or an aggregate cannot compare a value, such as an array in a field without []."""
 
     reason = "NOT_COMPARABLE"
 
