@@ -110,6 +110,9 @@ func (d *goDriver) run(ctx context.Context, r drivers.Request, send func(drivers
 		return drivers.Reply{}, err
 	case "named":
 		return drivers.Reply{}, namedCall(ctx, db, r)
+	case "edge":
+		result, err := edgeCall(ctx, db, r.Value, r.Key)
+		return drivers.Reply{Value: result}, err
 	case "watch":
 		for update, err := range db.Watch(ctx, client.WatchRequest{Prefix: r.Key, Values: true, Relist: true}) {
 			if err != nil {

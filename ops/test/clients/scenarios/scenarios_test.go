@@ -55,6 +55,9 @@ func playAll(t *testing.T, c *harness.Cluster, clients []*driver, proxied bool) 
 		all.Go(func() { play(name, func(t *testing.T, g *group) { g.each(t, scenario) }) })
 	}
 	all.Go(func() { play("other client", retryThroughOtherClient) })
+	if !proxied {
+		all.Go(func() { play("edge cases", interfacesAgree) })
+	}
 	all.Wait()
 
 	// These faults affect the cluster, which a failed scenario may leave broken.

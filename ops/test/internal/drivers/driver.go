@@ -37,6 +37,7 @@ import (
 //	put        Key, Value, IdempotencyKey, If*  Version and Duplicate
 //	delete     Key
 //	query      Key, which is the prefix, Value  Values, the keys whose field "status" starts with Value
+//	edge       Key, which has arguments, Value  Value, the result of the call that Value names in the edge cases
 //	transact   Steps, IdempotencyKey            Values, one for each step
 type Request struct {
 	ID        int      `json:"id"`

@@ -86,7 +86,8 @@ def test_long_count_begins_again_as_one_request(blocking: Client, connect: Conne
         (op({"=": None}), "null", "0"),
         (UUID(int=10), '"00000000-0000-0000-0000-00000000000a"', "10"),
         (date(2026, 5, 1), '"2026-05-01"', '"2026-05-02"'),
-        (datetime(2026, 5, 1, 2, tzinfo=timezone(timedelta(hours=2))), '"2026-05-01T00:00:00Z"', '"2026-05-01"'),
+        (datetime(2026, 5, 1, 2, tzinfo=timezone(timedelta(hours=2))), '"2026-05-01T00:00:00Z"', '"2026-05-02"'),
+        (datetime(2026, 5, 1, 2), '"2026-05-01T04:00:00+02:00"', '"2026-05-01T02:00:00+02:00"'),
     ],
 )
 def test_native_values_compare_exactly(blocking: Client, value: object, equal: str, near: str) -> None:
@@ -115,14 +116,14 @@ def test_op_takes_only_a_mapping(given: Any) -> None:
         op(given)
 
 
-def test_date_sorts_before_the_times_of_its_day(blocking: Client) -> None:
+def test_date_is_its_midnight(blocking: Client) -> None:
     def between(start: date, end: date) -> list[str]:
         return [entry.key for entry in blocking.query("", {"due": op({">=": start, "<": end})}, scan=True)]
 
     blocking.put_many({f"may-{day}": {"due": date(2026, 5, day)} for day in (1, 2, 3)})
     assert between(date(2026, 5, 1), date(2026, 5, 2)) == ["may-1"]
     midnight = datetime(2026, 5, 1, tzinfo=timezone.utc)
-    assert between(midnight, midnight + timedelta(days=1)) == ["may-2"]
+    assert between(midnight, midnight + timedelta(days=1)) == ["may-1"]
 
 
 @pytest.mark.parametrize(

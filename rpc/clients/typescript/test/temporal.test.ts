@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import { type Expiry, makeKey } from "../src/index.js";
+import { type Expiry, makeKey, op } from "../src/index.js";
 import { cluster } from "./support.js";
 
 const db = cluster.client;
@@ -22,6 +22,17 @@ const writes: ((expiry: Expiry) => Promise<unknown>)[] = [
   (expiry) => db.commit({ then: [{ put: "k", value: 1, ...expiry }] }),
   (expiry) => db.transact((tx) => tx.put("k", 1, expiry)),
 ];
+
+test("each time of Temporal equals the Date of its moment, in a value and in a condition", async () => {
+  const times = [midnight, ...spellings];
+  await db.putMany(times.map((at, i) => [`t/${i}`, { at }] as const));
+  for (const at of times) {
+    for (const condition of [at, op({ in: [at] }), op({ ">=": at, "<=": at })]) {
+      const count = await db.count<{ at: Temporal.Instant }>({ prefix: "t/", where: { at: condition }, scan: true });
+      assert.equal(count, times.length, String(at));
+    }
+  }
+});
 
 test("each time of Temporal gives the key of its moment", () => {
   for (const time of spellings) assert.equal(makeKey(time), makeKey(midnight));

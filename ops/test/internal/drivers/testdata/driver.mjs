@@ -2,10 +2,52 @@
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { Client, op } from "pairdb";
+import { anyOf, Client, op } from "pairdb";
 
 const clients = new Map();
 const leases = new Map();
+
+function edgeOperand(operand) {
+  if (!/^\d{4}-/.test(operand) || !globalThis.Temporal) return operand; // Not every runtime has Temporal.
+  if (operand.includes("+")) return Temporal.Instant.from(operand).toZonedDateTimeISO("Asia/Tokyo");
+  return (operand.includes("T") ? Temporal.PlainDateTime : Temporal.PlainDate).from(operand);
+}
+
+function edgeCondition(condition) {
+  if (condition.or) return anyOf(...condition.or.map(edgeConditions));
+  const [field, operator, operand] = condition;
+  return { [field]: op({ [operator]: operator === "some" ? edgeConditions(operand) : edgeOperand(operand) }) };
+}
+
+const edgeConditions = (conditions) => (conditions.length ? conditions.map(edgeCondition) : {});
+const edgeJson = (value) => JSON.stringify(value, (_, v) => (typeof v === "bigint" ? JSON.rawJSON(String(v)) : v));
+
+/** Makes the call of an edge case, and returns the words of its result, if it has one. */
+async function edgeCall(db, call, { where = [], ...given }) {
+  const query = { prefix: "d/", where: edgeConditions(where), scan: true, ...given };
+  switch (call) {
+    case "delete_range":
+      return void (await db.commit({ then: [{ deleteRange: given }] }));
+    case "read_range":
+      return (await db.commit({ then: [{ getRange: given }] })).results[0].entries.map(({ key }) => key);
+    case "put":
+      return void (await db.put("d/1", {}, { ttl: given.ttl_seconds * 1000 }));
+    case "find":
+      return Array.fromAsync(db.query(query), ({ key }) => key);
+    case "delete_where":
+      return void (await db.deleteWhere(query));
+    case "patch_where":
+      return void (await db.patchWhere(query));
+    case "add":
+      return [edgeJson((await db.patch("d/1", { add: given })).n)];
+    case "aggregate": {
+      const groups = await db.aggregate({ ...query, by: ["by"], sum: ["n"], min: ["n"], max: ["n"] });
+      return groups.map(({ values, sum, min, max }) => edgeJson([...values, sum.n, min.n, max.n]));
+    }
+    case "rewrite":
+      return void (await db.put("d/2", (await db.get("d/1")).json()));
+  }
+}
 
 async function run(r, send) {
   const db = clients.get(r.tenant);
@@ -88,6 +130,8 @@ async function run(r, send) {
       };
       return void (await calls[r.value]());
     }
+    case "edge":
+      return { value: (await edgeCall(db, r.value, (await db.get(r.key)).json()))?.join(" ") };
     case "watch":
       for await (const { changes } of db.watch(r.key, { relist: true })) {
         for (const { key, entry } of changes) send({ key, value: entry?.text(), deleted: !entry });

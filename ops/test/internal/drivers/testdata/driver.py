@@ -3,10 +3,13 @@
 import asyncio
 import json
 import os
+import re
 import signal
 import sys
 import threading
 from contextlib import contextmanager
+from datetime import date, datetime
+from decimal import Decimal
 from pathlib import Path
 from wsgiref.simple_server import demo_app
 
@@ -79,6 +82,57 @@ def named_call(db, r):
     }[r["value"]]()
 
 
+def edge_operand(operand):
+    if not isinstance(operand, str) or not re.match(r"\d{4}-", operand):
+        return operand
+    return (datetime if "T" in operand else date).fromisoformat(operand)
+
+
+def edge_condition(condition):
+    match condition:
+        case {"or": alternatives}:
+            return pairdb.any_of(*(edge_conditions(each) for each in alternatives))
+        case [field, "some", nested]:
+            return {field: pairdb.op({"some": edge_conditions(nested)})}
+        case [field, operator, operand, *_]:
+            return {field: pairdb.op({operator: edge_operand(operand)})}
+
+
+def edge_conditions(conditions):
+    return [edge_condition(each) for each in conditions] or {}
+
+
+def edge_call(db, call, given):
+    """Make the call of an edge case, and return the words of its result."""
+    where = edge_conditions(given.pop("where", []))
+    match call:
+        case "delete_range":
+            db.commit(then=[pairdb.DeleteRange(pairdb.Range(**given))])
+        case "read_range":
+            return [e.key for e in db.commit(then=[pairdb.GetRange(pairdb.Range(**given))]).results[0].entries]
+        case "put":
+            db.put("d/1", {}, ttl=given["ttl_seconds"])
+        case "find":
+            return [entry.key for entry in db.query("d/", where, scan=True)]
+        case "delete_where" | "patch_where":
+            getattr(db, call)("d/", where, scan=True, **given)
+        case "add":
+            return [edge_json(db.patch("d/1", add=given)["n"])]
+        case "aggregate":
+            groups = db.aggregate("d/", by=["by"], sum=["n"], min=["n"], max=["n"], scan=True)
+            return [edge_json([*g.values, g.sum["n"], g.min["n"], g.max["n"]]) for g in groups]
+        case "rewrite":
+            db.put("d/2", db.get("d/1").json())
+    return []
+
+
+def edge_json(value):
+    """Return the JSON of a result, in which a float shows only the digits with which it calculates."""
+    if isinstance(value, list):
+        return f"[{','.join(map(edge_json, value))}]"
+    return str(value) if isinstance(value, Decimal) else json.dumps(value)
+
+
 def run_blocking(r):
     db, result = clients.get(r["tenant"]), {}
     with reporting(r):
@@ -117,6 +171,8 @@ def run_blocking(r):
                 db.commit(**transaction(r))
             case "named":
                 named_call(db, r)
+            case "edge":
+                result["value"] = " ".join(edge_call(db, r["value"], db.get(r["key"]).json(parse_float=Decimal)))
             case "watch":
                 for update in db.watch(r["key"], relist=True):
                     send_changes(r, update)
