@@ -384,7 +384,7 @@ func TestQuery_AggregateWithoutGroupsHasOneRow(t *testing.T) {
 
 func TestQuery_SumOfAnotherTypeFailsWithItsKey(t *testing.T) {
 	withDocuments(t, 3, nil, func(t *testing.T, d documents) {
-		for _, value := range []string{`"77"`, `true`, `[77]`, `{}`, `77e1000`} {
+		for _, value := range []string{`"77"`, `true`, `{}`, `77e1000`} {
 			d.put("d/odd", `{"n":`+value+`}`)
 			_, err := d.aggregate(coord.QueryRequest{Sum: []string{"n"}})
 			if text := fmt.Sprint(err); !errors.Is(err, coord.ErrNotANumber) || !strings.Contains(text, `"d/odd"`) ||

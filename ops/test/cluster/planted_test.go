@@ -4,7 +4,9 @@ package cluster_test
 
 import (
 	"testing"
+	"time"
 
+	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
@@ -177,3 +179,13 @@ func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 		test.MustFind(t, mutant.Seeds(1000), tc.bug)
 	}
 }
+
+// The key has an entry at one moment, and is opaque at the next. The writer passes all claims, so only a page
+// without rounds can end.
+var opaqueKeysShareTheInstant = indexed(oneReplica, "tags[]", func(c *cluster.Cluster) {
+	c.Put("k", withTags(1))
+	c.Client(time.Millisecond, func() { putOn(c, "k", withTags(1+c.Rand.IntN(2)*term.MaxElements), "n1") })
+	for range 30 {
+		expectFound(c, byTag(10), "k")
+	}
+})

@@ -58,6 +58,7 @@ func TestQuery_RebuildUnderLoadFailsNoQueryAndAdmitsNoDuplicate(t *testing.T) {
 	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		createIndex(c, "rank")
 		declareNames(c)
+		declared := fmt.Sprint(c.Topology().UniqueChanges)
 		keys := c.Fill("k", 5, ranked(1))
 		var rounds atomic.Int64
 		for i, co := range c.Coordinators {
@@ -74,7 +75,7 @@ func TestQuery_RebuildUnderLoadFailsNoQueryAndAdmitsNoDuplicate(t *testing.T) {
 		c.Stop()
 
 		expect(c, "the twin is checked", c.Topology().Indexes[1].Checked, true)
-		expect(c, "changes of the flag that retries must mind", len(c.Topology().UniqueChanges), 0)
+		expect(c, "changes of the flag that retries must mind", fmt.Sprint(c.Topology().UniqueChanges), declared)
 		c.Recount()
 	}}.run(t)
 }

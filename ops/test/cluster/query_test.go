@@ -182,17 +182,6 @@ var crowdedKeyIsFoundOnce = indexed(cluster.Config{}, "tags[]", func(c *cluster.
 
 func TestQuery_CrowdedKeyIsFoundOnce(t *testing.T) { crowdedKeyIsFoundOnce.run(t) }
 
-// The key has an entry at one moment, and is opaque at the next.
-var opaqueKeysShareTheInstant = indexed(oneReplica, "tags[]", func(c *cluster.Cluster) {
-	c.Put("k", withTags(1))
-	c.Client(time.Millisecond, func() { putOn(c, "k", withTags(1+c.Rand.IntN(2)*term.MaxElements), "n1") })
-	for range 30 {
-		expectFound(c, byTag(10), "k")
-	}
-})
-
-func TestQuery_OpaqueKeysAndEntriesShareAnInstant(t *testing.T) { opaqueKeysShareTheInstant.run(t) }
-
 // afterFirstPage lets something happen when a node has made its first page. The node's pages have no values.
 func afterFirstPage(n *cluster.Node, event func()) {
 	var happened atomic.Bool
