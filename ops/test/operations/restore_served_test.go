@@ -151,6 +151,26 @@ func TestBackup_RestoreRefusesTheTenantThatWasBackedUp(t *testing.T) {
 	})
 }
 
+func TestBackup_RestoreRefusesATenantThatMayHaveForgottenDeletions(t *testing.T) {
+	first := filepath.Join(t.TempDir(), "first")
+	later := filepath.Join(t.TempDir(), "later")
+	runChainSite(t, cluster.Config{}, func(s *chainSite) {
+		s.signUp("shop")
+		s.write("shop", "voucher", "50")
+		s.save(first, "")
+		s.write("shop", "page", "1")
+		s.save(later, "")
+	})
+	inLaterCluster(t, cluster.Config{}, func(s *chainSite) {
+		s.mustRestore(onlyShop, first)
+		s.SetSkew(26 * time.Hour)
+		time.Sleep(time.Minute)
+		s.expectText("refusal", s.untouched().restores(onlyShop, later), "has served for over a day")
+		s.mustRestore(mergeShop, later)
+		s.expect("after a merge", s.read("shop", "page"), "1")
+	})
+}
+
 func TestBackup_RestoreSkipsATenantThatHasHadTheBackup(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "backup")
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {

@@ -88,7 +88,8 @@ type job struct {
 	catchUp  *catchUp // catchUp is nil without Options.Since.
 	// versions is how many versions will be restored, or an upper bound if there are several files.
 	versions    int64
-	sameCluster bool // sameCluster is set if the backup is of the cluster that it is restored to.
+	now         time.Time // now is when the restore has begun, by the cluster's clock.
+	sameCluster bool      // sameCluster is set if the backup is of the cluster that it is restored to.
 
 	comparing sync.Mutex // comparing keeps tenants that finish together from using the Opener at once.
 

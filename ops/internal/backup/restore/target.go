@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
@@ -71,6 +72,7 @@ func (r *job) findTargets(ctx context.Context) (targets []*target, _ error) {
 		return nil, err
 	}
 
+	r.now = time.UnixMilli(cluster.GetMomentMs())
 	r.sameCluster = cluster.GetClusterId() == r.last().Contents.Cluster
 	inspections, inspecting := errgroup.WithContext(ctx)
 	inspections.SetLimit(inspectionsAtOnce)
@@ -180,13 +182,26 @@ func (r *job) checkOneMoment(t *target) error {
 	case r.opts.Merge:
 	case t.standing == own:
 		return errTwoMoments(t, "is the one that was backed up")
-	case !r.isKnownTo(t), had.GetRestoring() != "":
+	case had.GetRestoring() != "":
+	case !r.isKnownTo(t) && r.mayHaveForgotten(t):
+		return errTwoMoments(t, "has had an earlier backup, and has served for over a day")
+	case !r.isKnownTo(t):
 	case had.GetRestored() == r.mark(), had.GetRestored() == r.last().Contents.ID:
 		t.complete = true
 	default:
 		return errTwoMoments(t, "has had a later backup")
 	}
 	return nil
+}
+
+// rememberedDeletions is a little less than for how long a cluster keeps its tombstones by default.
+const rememberedDeletions = 24 * time.Hour
+
+// mayHaveForgotten reports whether a target would get keys again that its clients have deleted without a trace. Within
+// rememberedDeletions, such a key is found to have changed on both sides.
+func (r *job) mayHaveForgotten(t *target) bool {
+	serves := t.standing == filled && !t.live.GetClosed()
+	return serves && r.catchUp == nil && r.now.Sub(time.Unix(t.live.GetCreatedAt(), 0)) > rememberedDeletions
 }
 
 func errTwoMoments(t *target, cause string) error {

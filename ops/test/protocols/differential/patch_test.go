@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
-	"github.com/pairdb/coordinator/coord/term"
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/entry/patch"
 )
