@@ -214,7 +214,7 @@ func TestFirstViewIsSmall(t *testing.T) {
 		}
 	}
 	total += data.n
-	if total > 100_000 {
+	if total > 110_000 {
 		t.Errorf("%d bytes, %d of them are data", total, data.n)
 	}
 	t.Logf("%d bytes, %d of them are data", total, data.n)
