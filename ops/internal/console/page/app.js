@@ -3,8 +3,8 @@ import { $, clock, duration, element, line, number, row, visible } from './dom.j
 import { offerTenants, showData, useSession } from './data.js';
 import { showIndexes } from './indexes.js';
 import { showReplicas } from './key.js';
-import { offer } from './views.js';
-import { addPoints } from './chart.js';
+import { go, linkWith, offer } from './views.js';
+import { addPoints, showPeriod } from './chart.js';
 import { showFaults } from './faults.js';
 import { askForToken, read, signedOut } from './api.js';
 import { follow } from './streams.js';
@@ -14,6 +14,7 @@ import { offerTenantForms, showTenant } from './tenant.js';
 const severities = ['good', 'warn', 'bad'];
 const rest = 15; // rows that a table shows at most
 let session, requests = [];
+let diagnosis = {}; // The state of that view, when it was last shown.
 
 // once calls show if its data differs from that of the last call. So the elements stay in
 // place for somebody who reads, selects or has the focus there.
@@ -145,14 +146,14 @@ function showCollections(collections) {
 }
 
 function showRequests() {
-  const table = $('requests'), filter = $('requests-tenant'), chosen = filter.value;
+  const table = $('requests'), filter = $('requests-tenant'), chosen = diagnosis.of ?? '';
   const tenants = [...new Set(requests.map((r) => r.tenant))].sort();
   if (chosen && !tenants.includes(chosen)) tenants.push(chosen);
   filter.replaceChildren(
     element('option', { value: '' }, 'all tenants'),
     ...tenants.map((t) => element('option', {}, t)));
   filter.value = chosen;
-  const order = $('requests-order').value;
+  const order = $('requests-order').value = diagnosis.order === 'took_ms' ? 'took_ms' : 'last';
   const shown = requests.filter((r) => !chosen || r.tenant === chosen).sort((a, b) => b[order] - a[order]);
   table.tBodies[0].replaceChildren(...shown.map((r) => row(table, [
     clock(r.last), r.operation, r.tenant, [r.outcome, r.failed ? 'bad' : ''], number(r.count),
@@ -160,7 +161,9 @@ function showRequests() {
   if (!shown.length) table.tBodies[0].append(line(table, 'none', 'dim'));
 }
 
-$('filter').addEventListener('change', showRequests);
+$('filter').addEventListener('change', () => {
+  go(linkWith({ of: $('requests-tenant').value, order: $('requests-order').value }));
+});
 
 function showLostConnection(error) {
   console.warn(error);
@@ -176,6 +179,13 @@ function showLostConnection(error) {
 function showTenantsView(state) {
   showTenants(state);
   if (session.manages) showTenant(state);
+}
+
+function showDiagnosis(state) {
+  if (session.replicas) showReplicas(state);
+  if (!state) return;
+  diagnosis = state;
+  showRequests();
 }
 
 // begin asks what the token permits, and offers those views.
@@ -199,11 +209,8 @@ async function begin() {
   offerTenantButtons(session.manages);
   offerTenantForms(session.manages);
   $('no-data').hidden = session.grants.length > 0;
-  const streamed = () => {};
   offer({
-    ...(session.status && {
-      overview: streamed, tenants: showTenantsView, diagnosis: session.replicas ? showReplicas : streamed,
-    }),
+    ...(session.status && { overview: showPeriod, tenants: showTenantsView, diagnosis: showDiagnosis }),
     ...(session.manages && { indexes: showIndexes }),
     ...(session.grants.length && { data: showData }),
   });

@@ -1,5 +1,6 @@
 // The charts. uPlot draws them; see uplot/README.md.
 import { $, clock, duration, number } from './dom.js';
+import { go, linkWith } from './views.js';
 
 const style = (name) => getComputedStyle(document.documentElement).getPropertyValue(name);
 const points = []; // as the server sends them: seconds, then the values of all lines
@@ -94,6 +95,14 @@ export function addPoints(more, restart) {
 }
 
 charts.forEach(create);
-$('period').addEventListener('change', redraw);
+// showPeriod takes the state of the overview.
+export function showPeriod(state) {
+  if (!state) return;
+  const choices = [...$('period').elements];
+  (choices.find((choice) => choice.value === state.period) ?? choices[0]).checked = true;
+  redraw();
+}
+
+$('period').addEventListener('change', () => go(linkWith({ period: period() })));
 matchMedia('(prefers-color-scheme: dark)')
   .addEventListener('change', () => charts.forEach((c) => c.plot.redraw(false)));

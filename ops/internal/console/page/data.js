@@ -1,15 +1,14 @@
 // The data view: a tenant's folders, keys, leases, usage and hot keys, all from the HTTP API.
 import { api, read, signedOut } from './api.js';
-import { $, bytes, element, fromVisible, limits, number, row, visible } from './dom.js';
-import { draftOf } from './drafts.js';
-import { browse, refreshRows, renewRows } from './filter.js';
+import { $, bytes, element, fromVisible, limits, notify, number, row, visible } from './dom.js';
+import { browse, filterOf, refreshRows, renewRows } from './filter.js';
 import { cancelSearch, hasParts, showFinder } from './finder.js';
 import { grantedBelow, grantsOf, mayRead, mayWrite, useGrants } from './grants.js';
 import { followLeases } from './listing.js';
 import { stopQuery } from './matches.js';
 import { spelled } from './spelling.js';
 import { markKey } from './table.js';
-import { createKey, openKey, refreshKey } from './value.js';
+import { openKey, refreshKey } from './value.js';
 import { currentView, go, link } from './views.js';
 
 let session, tenants = [];
@@ -19,7 +18,9 @@ let wasLeft; // Whether another view was shown since the rows were read.
 let outdated; // Whether the next state is to be listed even if its place is the same.
 
 const here = (change) => link('data', { ...at, ...change });
-const folder = (prefix) => here({ prefix: visible(prefix), start: '', end: '', key: '', skip: '' });
+const folder = (prefix) =>
+  here({ prefix: visible(prefix), start: '', end: '', filter: '', skip: '', key: '', new: '' });
+const keyLink = (key) => here({ key: visible(key), new: '' });
 const delimiter = () => (at.folders === 'none' || at.show ? '' : at.folders || '/');
 const nameOf = (stored) => (hasParts(at) ? spelled(stored) : [visible(stored)]);
 
@@ -44,14 +45,20 @@ export function showData(state) {
   if (!state) {
     cancelSearch();
     stopQuery(); // Nobody would see its progress, or the button that stops it.
+    openKey({}); // Otherwise the end of a slow change would lead back to this view.
     wasLeft = true;
     return;
   }
   at = { tenant: tenants.includes('default') ? 'default' : tenants[0] ?? 'default', ...state };
+  if (at.filter && !filterOf(at.filter)) {
+    notify('The filter of this link has stayed in the tab that made it. This is the whole folder.');
+    go(here({ filter: '', skip: '' }), true);
+    return;
+  }
   showFinder(at, () => (outdated = true));
   $('new').hidden = !grantsOf(at.tenant).some((g) => g.write);
 
-  const next = placeOf(at), isFirst = !place, anew = outdated;
+  const next = placeOf(at), anew = outdated;
   const hasMoved = anew || next.id !== place?.id;
   if (hasMoved) {
     const inside = !!document.activeElement.closest('#browse-card');
@@ -61,14 +68,14 @@ export function showData(state) {
     outdated = false;
     showPath(place.range.prefix);
     if (inside) $('path').lastChild.focus(); // The link that had the focus goes away.
-    showFigures();
   }
+  showFigures();
   if (wasLeft && !hasMoved) renewRows();
   wasLeft = false;
-  browse(place, /^\d{1,15}$/.test(at.skip) ? Number(at.skip) : 0, anew);
+  browse(place, at.filter, /^\d{1,15}$/.test(at.skip) ? Number(at.skip) : 0, anew);
   markKey(at.key);
-  openKey(keyOptions(fromVisible(at.key ?? '')));
-  if (isFirst && !at.key && !$('new').hidden && draftOf(at.tenant, '')) $('new').click();
+  if (at.new && !$('new').hidden) openKey({ ...keyOptions(place.range.prefix), isNew: true });
+  else openKey(keyOptions(fromVisible(at.key ?? '')));
 }
 
 // placeOf returns a tenant's range of keys or leases, with what the token may see of it, and how to show its names.
@@ -82,8 +89,8 @@ function placeOf({ tenant, show, prefix = '', start = '', end = '', reverse }) {
     id: api(tenant, show, range), tenant, leases: !!show, range,
     readable: mayRead(tenant, range.prefix), grantedBelow: grantedBelow(tenant, range.prefix),
     label: (name) => nameOf(name.slice(parent.length) || name),
-    folderLink: folder, keyLink: (key) => here({ key: visible(key) }), openKey: () => at.key,
-    onRows: refreshKey, onTurn: (skip) => go(here({ skip }), true),
+    folderLink: folder, keyLink, openKey: () => at.key,
+    onRows: refreshKey, goTo: (change, replace) => go(here(change), replace),
   };
 }
 
@@ -91,7 +98,7 @@ const keyOptions = (key) => ({
   tenant: at.tenant, key, writable: mayWrite(at.tenant, key), replicas: session.replicas,
   done(next, deleted) {
     if (!next) ((!deleted && $('keys').querySelector('[aria-current]')) || $('path').lastChild).focus();
-    go(here({ key: visible(next) }));
+    go(keyLink(next));
   },
   changed() {
     refreshRows();
@@ -142,17 +149,14 @@ function showHot({ keys = [], seconds }) {
   $('hot').tBodies[0].replaceChildren(...keys.slice(0, 5).map((k) => {
     const key = visible(k.key);
     const name = k.database ? `${key} (database ${k.database})`
-      : element('a', { href: here({ key }), title: key }, ...nameOf(k.key));
+      : element('a', { href: keyLink(k.key), title: key }, ...nameOf(k.key));
     const shown = row($('hot'), [name, number(k.reads ?? 0), number(k.writes ?? 0)]);
     shown.style.setProperty('--share', `${100 * total(k) / total(keys[0])}%`);
     return shown;
   }));
 }
 
-$('new').addEventListener('click', () => {
-  if (at.key) go(here({ key: '' })); // Its row can then open that key again.
-  createKey(keyOptions(place.range.prefix));
-});
+$('new').addEventListener('click', () => go(here({ key: '', new: 'key' })));
 
 // refresh follows what changes by itself. It waits for its responses, so that a slow coordinator gets no more requests.
 async function refresh() {

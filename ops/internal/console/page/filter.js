@@ -1,54 +1,78 @@
-// The filter bar. Its conditions contain values, so they are never part of a link, and end with their folder.
-// The tab keeps them until somebody signs out, and an entry of its history has only their id.
+// The filter bar. Its conditions contain values, so the address has only their id, and they end with their folder.
+// The tab keeps them until somebody signs out.
 import { checkDistinct, parseCondition, splitFields } from './conditions.js';
 import { queryFields } from './documents.js';
 import { $, element, fromVisible, visible } from './dom.js';
 import { endListing, forgetListing, list, listAgain, listedAfter } from './listing.js';
-import { endMatches, findAgain, isPaused, showMatches } from './matches.js';
+import { endMatches, findAgain, isPaused, showMatches, turnMatches } from './matches.js';
 import { firstPage, hidePages } from './pages.js';
 
 const form = $('query');
+const emptyBar = { rows: [['', '=', '']], match: 'all', order: '', reverse: false };
+// Each filter has its bar, whether it scans, and the position of the furthest page that was shown.
+const filters = new Map();
 let place;
-let filter; // The id of the filter that is shown, if any.
+let shownId; // The id of the filter that is shown, if any.
 
-// browse shows a place after some rows, or with the filter of the history's entry. Without anew, it keeps what fits.
-export function browse(next, before, anew) {
-  const moves = anew || place?.id !== next.id;
-  // A new entry, as for a key that was opened, keeps the filter of its folder.
-  const wanted = history.state ? history.state.filter : moves ? undefined : filter;
-  const kept = wanted && JSON.parse(sessionStorage.getItem(wanted));
-  if (moves || wanted !== filter) {
-    enter(next);
-    if (kept) restore(wanted, kept);
+export const filterOf = (id) => filters.get(id) ?? JSON.parse(sessionStorage.getItem(`filter ${id}`));
+
+function keep(id, filter) {
+  filters.set(id, filter);
+  try {
+    sessionStorage.setItem(`filter ${id}`, JSON.stringify(filter));
+  } catch {
+    // If the storage is full, the filter still works, and only a reload loses it.
   }
-  setFilter(filter);
-  if (!filter && listedAfter() !== before) list(place, offer, { before });
 }
 
-// enter empties the bar, and ends what the card shows of the previous place.
-function enter(next) {
+// browse shows a place after some rows, with the filter of an id, if any. Without anew, it keeps what fits.
+export function browse(next, id, before, anew) {
+  const filter = id && filterOf(id);
+  if (anew || place?.id !== next.id || id !== shownId) {
+    enter(next, id);
+    fillBar(filter ? filter.bar : emptyBar);
+    if (filter) find(filter, positionIn(filter, before));
+  }
+  if (filter) turnMatches(positionIn(filter, before));
+  else if (listedAfter() !== before) list(place, offer, { before });
+}
+
+// enter ends what the card shows of the previous place.
+function enter(next, id) {
   if (place?.tenant !== next.tenant) endListing(); // The path names the new tenant at once.
   form.hidden ||= place?.id !== next.id;
+  $('clear').hidden = !id;
   place = next;
-  filter = undefined;
-  form.reset();
-  $('conditions').replaceChildren();
-  addCondition();
+  shownId = id;
   endMatches();
   forgetListing();
   hidePages(); // Until the listing arrives, the buttons would turn the pages of the previous place.
 }
 
-function restore(id, { rows, match, order, reverse, scan, position }) {
+// positionIn returns the last page of a filter that is known to begin after at most so many rows.
+function positionIn({ furthest }, before) {
+  let position = furthest;
+  while (position.before > before) position = position.previous;
+  return position;
+}
+
+function readBar() {
+  const rows = [...$('conditions').children].map((row) => fieldsOf(row).map((field) => field.value));
+  const { match, order, reverse } = form.elements;
+  return { rows, match: match.value, order: order.value, reverse: reverse.checked };
+}
+
+const barHas = (bar) => JSON.stringify(bar) === JSON.stringify(readBar());
+
+function fillBar(bar) {
+  if (barHas(bar)) return; // New fields would take the focus from somebody who has pressed Enter in one.
   $('conditions').replaceChildren();
-  for (const texts of rows) {
+  for (const texts of bar.rows) {
     fieldsOf(addCondition()).forEach((field, i) => (field.value = texts[i]));
   }
-  form.elements.match.value = match;
-  form.elements.order.value = order;
-  form.elements.reverse.checked = reverse;
-  form.hidden = false;
-  find(scan, id, position);
+  form.elements.match.value = bar.match;
+  form.elements.order.value = bar.order;
+  form.elements.reverse.checked = bar.reverse;
 }
 
 // showNoPlace replaces the filter and the rows by the reason why a search has found no place to list.
@@ -60,7 +84,7 @@ export function showNoPlace(reason) {
 }
 
 // refreshRows shows the same page again, after one of its keys has changed.
-export const refreshRows = () => (filter ? findAgain() : listAgain());
+export const refreshRows = () => (shownId ? findAgain() : listAgain());
 
 // renewRows is refreshRows for rows that are merely old. That is no reason to resume a query which was stopped.
 export const renewRows = () => !isPaused() && refreshRows();
@@ -74,12 +98,6 @@ function offer(folders, entries) {
   $('field-names').replaceChildren(...queryFields(entries).map((f) => element('option', { value: visible(f) })));
 }
 
-function setFilter(id) {
-  filter = id;
-  $('clear').hidden = !id;
-  history.replaceState({ filter }, '');
-}
-
 const fieldsOf = (row) => [...row.querySelectorAll('input, select')];
 
 function addCondition() {
@@ -90,44 +108,47 @@ function addCondition() {
 const conditionsOf = (rows) => rows.filter(([field, , value]) => field || value)
   .map(([field, operator, value]) => parseCondition(fromVisible(field.trim()), operator, value));
 
-function find(scan, id = `filter ${Math.random()}`, position = firstPage) {
-  const rows = [...$('conditions').children].map((row) => fieldsOf(row).map((field) => field.value));
-  const match = form.elements.match.value, order = form.elements.order.value, reverse = form.elements.reverse.checked;
-  function keep(at) {
-    try {
-      sessionStorage.setItem(id, JSON.stringify({ rows, match, order, reverse, scan, position: at }));
-    } catch {
-      // If the storage is full, the filter still works, and only a reload loses it.
-    }
-  }
-
+function find({ bar: { rows, match, order, reverse }, scan }, position) {
+  form.hidden = false;
   endListing();
-  endMatches();
-  setFilter(id);
-  keep(position);
   const orderBy = splitFields(order).map(fromVisible);
   try {
     const { tenant, range: { prefix } } = place;
     const question = { tenant, prefix, conditions: conditionsOf(rows), match, orderBy, reverse, scan };
     checkDistinct(question);
-    showMatches(place, question, position, keep);
+    showMatches(place, question, position, turnTo);
   } catch (error) {
     $('browse-error').textContent = error.message;
   }
 }
 
+function turnTo(position) {
+  const filter = filterOf(shownId), known = positionIn(filter, position.before);
+  // A known page keeps the later ones, which the history may still lead to.
+  if (known.before !== position.before || known.token !== position.token) {
+    keep(shownId, { ...filter, furthest: position });
+  }
+  place.goTo({ skip: position.before });
+}
+
+// submit goes to the filter in the bar. It closes the card, whose key would pass for a match.
+function submit(scan) {
+  const id = Math.random().toString(36).slice(2), last = shownId && filterOf(shownId);
+  const repeats = !!last && last.scan === scan && barHas(last.bar);
+  keep(id, { bar: readBar(), scan, furthest: firstPage });
+  place.goTo({ filter: id, skip: '', key: '', new: '' }, repeats);
+}
+
 form.addEventListener('submit', (event) => {
   event.preventDefault();
-  find(false);
-  place.onTurn(0);
+  submit(false);
 });
 $('scan').addEventListener('click', () => {
   $('find').focus();
-  find(true);
+  submit(true);
 });
 $('clear').addEventListener('click', () => {
-  setFilter(undefined);
-  browse(place, 0, true);
+  place.goTo({ filter: '', skip: '' });
   form.elements.field.focus();
 });
 $('add-condition').addEventListener('click', () => addCondition().querySelector('input').focus());

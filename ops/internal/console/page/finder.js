@@ -34,7 +34,7 @@ export function showFinder(state, searched) {
   if (at.start || at.end || at.reverse) $('range').open = true;
 
   const others = (typed.prefix?.others ?? []).map((prefix) =>
-    element('a', { href: link('data', { ...at, prefix, key: '', skip: '' }) }, prefix));
+    element('a', { href: link('data', { ...at, prefix, key: '', new: '', filter: '', skip: '' }) }, prefix));
   $('other-readings').replaceChildren(...others);
   $('other-readings').parentElement.hidden = !others.length;
 }

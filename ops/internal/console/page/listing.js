@@ -26,7 +26,7 @@ export async function list(place, onPage, { ...position }) {
   showLeases(leases);
   showPages(position, rows, page.next_page_token, (other) => {
     list(place, onPage, other);
-    place.onTurn(other.before);
+    place.goTo({ skip: other.before });
   });
   $('browse-card').ariaBusy = false;
   $('browse-error').textContent = page.error ?? '';

@@ -14,7 +14,7 @@ let shown;
 
 const counted = (n, one, many) => `${count(n)} ${n === 1 ? one : many}`;
 
-// showMatches shows the page of a query at a position. onTurn gets the position of each later page.
+// showMatches shows the page of a query at a position. onTurn gets the position that somebody asks for next.
 export function showMatches(place, question, position, onTurn) {
   shown = { place, onTurn, query: new Query(question, position) };
   const command = commandOf(question);
@@ -44,9 +44,10 @@ export function findAgain() {
   run(true);
 }
 
-function turnTo(position) {
+// turnMatches shows the page at a position, unless it is shown already.
+export function turnMatches(position) {
+  if (!shown || shown.query.page.position.before === position.before) return;
   shown.query.turnTo(position);
-  shown.onTurn(position);
   run(!shown.paused); // Turning a page does not resume a count that somebody has stopped.
 }
 
@@ -78,7 +79,7 @@ function draw() {
   // New rows would take the focus and the selection from somebody who reads while the count goes on.
   if (drawn?.page !== page || drawn.rows !== page.entries.length) showKeys(place, [], page.entries);
   shown.drawn = { page, rows: page.entries.length };
-  showPages(page.position, page.entries.length, query.pageIsFull && page.token, turnTo);
+  showPages(page.position, page.entries.length, query.pageIsFull && page.token, shown.onTurn);
   const isEmpty = page.ended && !page.entries.length;
   const none = page.position.previous ? 'No more documents match.'
     : `No documents match. ${quotingHint(query.question.conditions)}`.trim();

@@ -49,9 +49,9 @@ function replaceKey(next) {
   shown = next;
 }
 
-// openKey shows a key as it is now. An empty name closes the card.
+// openKey shows a key as it is now, or with isNew the editor for a new one. Otherwise an empty name closes the card.
 export function openKey(options) {
-  const id = `${options.tenant}:${options.key}`;
+  const id = `${options.tenant}:${options.isNew}:${options.key}`;
   if (id === opened) {
     refreshKey();
     return;
@@ -59,7 +59,8 @@ export function openKey(options) {
   opened = id;
   replaceKey(options);
   setMode('');
-  if (shown.key) load();
+  if (shown.isNew) create();
+  else if (shown.key) load();
 }
 
 // readKey returns the shown key as it is stored now. An absent one has an error, and no version.
@@ -141,9 +142,7 @@ function showValue({ value, text, headers }) {
   $('replicas').href = link('diagnosis', { tenant: shown.tenant, key: visible(shown.key) });
 }
 
-// createKey opens the editor for a new key, whose name begins with options.key.
-export function createKey(options) {
-  shown = { ...options, isNew: true };
+function create() {
   $('value-name').textContent = 'New key';
   edit();
 }

@@ -96,6 +96,8 @@ func TestKeyBrowser(t *testing.T) {
 	do(t, ctx, click("#next"))
 	listsOrders(t, ctx, 50, 59)
 	do(t, ctx, execute(`history.back()`))
+	listsOrders(t, ctx, 0, 49)
+	do(t, ctx, execute(`history.back()`))
 	says(t, ctx, "#value", markup)
 	do(t, ctx, enter("prefix", "order/\r"), click("#range summary"))
 	do(t, ctx, enter("start", "order/10"), enter("end", "order/35"), click("#reverse input"))

@@ -82,11 +82,12 @@ func TestFilterBar(t *testing.T) {
 			`coordinator query -tenant shop -order-by opened -reverse ticket/ 'status="open"' 'priority>=3'`)
 		d.commandFinds(t)
 
-		d.visit(t, "data?tenant=shop&prefix=ticket/&key=ticket/%3Db26")
-		says(t, d.ctx, "#value", "subject")
+		d.open(t, "ticket/")
 		d.fill(t, "#query [name=order]", "opened")
 		d.filter(t, open, condition{"priority", ">=", "3"})
 		says(t, d.ctx, "#count", "20 matches ·")
+		d.press(t, `#keys [data-key="ticket/=b26"]`)
+		says(t, d.ctx, "#value", "subject")
 		picture(t, d.ctx, "data")
 	})
 
@@ -113,7 +114,7 @@ func TestFilterBar(t *testing.T) {
 		d.shows(t, "#keys a", numbers(1, 50, 1)...)
 	})
 
-	t.Run("a reload and the history keep the filter and its page, and a link has neither", func(t *testing.T) {
+	t.Run("a reload and the history keep the filter and its page, and another tab has neither", func(t *testing.T) {
 		isAtThirdPage := func() {
 			t.Helper()
 			d.shows(t, "#rows, #count b", "120 matches", "101–120")
@@ -140,7 +141,10 @@ func TestFilterBar(t *testing.T) {
 			t.Errorf("the history has %s", kept)
 		}
 
-		d.visit(t, evaluate[string](t, d.ctx, `location.hash.slice(1)`))
+		do(t, d.ctx, execute(`for (const name of Object.keys(sessionStorage)) {
+			if (name !== 'token') sessionStorage.removeItem(name);
+		}`), chromedp.Reload())
+		says(t, d.ctx, "#notice", "This is the whole folder")
 		d.shows(t, "#rows, #count b", "1–50")
 	})
 
