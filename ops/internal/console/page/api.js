@@ -41,6 +41,9 @@ export function api(tenant, route, parameters = {}) {
   return search ? `${path}?${search}` : path; // The API refuses a POST whose path ends with a question mark.
 }
 
+// isOutage reports whether an error may end by itself, so that a panel should read again.
+export const isOutage = (error) => !error.status || error.status >= 500;
+
 // explainFailure returns the message of a change that has failed, and says if the change is in doubt.
 export function explainFailure(error) {
   const refused = error.outcome ? error.outcome === 'not_applied' : error.status < 500;

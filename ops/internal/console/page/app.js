@@ -2,7 +2,7 @@
 import { $, clock, duration, element, line, number, row, visible } from './dom.js';
 import { offerTenants, showData, useSession } from './data.js';
 import { showIndexes } from './indexes.js';
-import { showReplicas } from './key.js';
+import { renewReplicas, showReplicas } from './key.js';
 import { go, linkWith, offer } from './views.js';
 import { addPoints, showPeriod } from './chart.js';
 import { showFaults } from './faults.js';
@@ -43,6 +43,7 @@ function show(s, fresh) {
   (s.events || []).forEach(showEvent);
   once(showMigration, s.migration);
   once(showNodes, s.nodes || []);
+  renewReplicas(s.nodes || []);
   once(showCoordinators, (s.coordinators || []).map((c) => [
     c.id + (c.id === s.node_id ? ' (this one)' : ''), c.version,
     duration((s.at - c.started_at) / 1000), c.grpc, c.ops,

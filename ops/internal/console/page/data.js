@@ -2,13 +2,13 @@
 import { api, read, signedOut } from './api.js';
 import { $, bytes, element, fromVisible, limits, notify, number, row, visible } from './dom.js';
 import { browse, filterOf, refreshRows, renewRows } from './filter.js';
-import { cancelSearch, hasParts, showFinder } from './finder.js';
+import { cancelSearch, hasParts, retrySearch, showFinder } from './finder.js';
 import { grantedBelow, grantsOf, mayRead, mayWrite, useGrants } from './grants.js';
-import { followLeases } from './listing.js';
-import { stopQuery } from './matches.js';
+import { followListing } from './listing.js';
+import { retryQuery, stopQuery } from './matches.js';
 import { spelled } from './spelling.js';
 import { markKey } from './table.js';
-import { openKey, refreshKey } from './value.js';
+import { openKey, refreshKey, retryKey } from './value.js';
 import { currentView, go, link } from './views.js';
 
 let session, tenants = [];
@@ -158,11 +158,12 @@ function showHot({ keys = [], seconds }) {
 
 $('new').addEventListener('click', () => go(here({ key: '', new: 'key' })));
 
-// refresh follows what changes by itself. It waits for its responses, so that a slow coordinator gets no more requests.
+// refresh follows what changes by itself, and repeats what an outage has failed.
+// It waits for its responses, so that a slow coordinator gets no more requests.
 async function refresh() {
   // A link changes the URL before the view is shown, so there may be no place yet.
   if (place && currentView() === 'data' && !document.hidden && !signedOut()) {
-    await Promise.all([showFigures(), followLeases()]);
+    await Promise.all([showFigures(), followListing(), retrySearch(), retryQuery(), retryKey()]);
   }
   setTimeout(refresh, 3000);
 }

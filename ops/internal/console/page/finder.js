@@ -1,5 +1,5 @@
 // The form above the data view. People type spellings into it, and it makes links with the stored names.
-import { api, read } from './api.js';
+import { api, isOutage, read } from './api.js';
 import { $, element, fromVisible, visible } from './dom.js';
 import { showNoPlace } from './filter.js';
 import { grantedBelow, mayRead } from './grants.js';
@@ -9,6 +9,7 @@ import { go, goTyped, link } from './views.js';
 
 const form = $('browse'), nameFields = ['prefix', 'start', 'end'];
 let at, onSearch, typing, searching;
+let failed; // The options of a search that an outage has failed.
 // What the last search has made of each field: the typed text, its stored form, and other readings that have keys.
 let typed = {};
 
@@ -41,8 +42,10 @@ export function showFinder(state, searched) {
 
 export function cancelSearch() {
   clearTimeout(typing);
-  searching = undefined;
+  searching = failed = undefined;
 }
+
+export const retrySearch = () => failed && search(failed);
 
 // probe returns the first name with a prefix, as search.js needs it. It asks nothing that the token may not know.
 async function probe(tenant, prefix) {
@@ -86,6 +89,8 @@ async function search({ step, opens }) {
   onSearch();
   if (meanings instanceof Error) {
     showFailure(state, meanings, step);
+    // The next attempt takes this one's place in the history.
+    if (isOutage(meanings)) failed = { step: (hash) => go(hash, true), opens };
     return;
   }
 

@@ -11,6 +11,7 @@ const posting = (question) =>
 const ask = (path, question) => read(path, posting(question));
 
 let shown, watch; // the question whose response is shown, and what ends the watch of its key
+let copies = [], renewedAt = 0;
 
 // showReplicas shows a key, whose name is in visible form. An empty name closes the view.
 export async function showReplicas({ tenant = 'default', key: name = '' } = {}) {
@@ -32,12 +33,22 @@ async function showAgain() {
     const body = await ask('console/key', question);
     if (question !== shown) return;
     $('key-error').textContent = '';
+    copies = body.copies;
     showKey(body);
   } catch (error) {
     if (question !== shown) return;
     $('key-error').textContent = error.message;
     $('key-result').hidden = true;
   }
+}
+
+// renewReplicas reads again while a copy contradicts its node's state. The watch is silent when a node goes or comes
+// back, and reading all the time would fill the audit log.
+export function renewReplicas(nodes) {
+  const contradicts = (c) => nodes.some((n) => n.id === c.node && (n.state === 'down') !== !!c.error);
+  if (!shown || !copies.some(contradicts) || Date.now() - renewedAt < 3000) return;
+  renewedAt = Date.now();
+  showAgain();
 }
 
 // watchKey shows the key again when it has changed.

@@ -1,5 +1,5 @@
 // The pages of a listing: the folders and keys of a place, or its leases. data.js describes a place.
-import { api, read } from './api.js';
+import { api, isOutage, read } from './api.js';
 import { withFields } from './documents.js';
 import { $, duration, readable, row, visible } from './dom.js';
 import { hidePages, pageSize, showPages } from './pages.js';
@@ -17,7 +17,7 @@ export async function list(place, onPage, { ...position }) {
   if (position.before) position.previous ??= { before: Math.max(position.before - pageSize, 0) };
   const asked = shown = { place, onPage, position };
   $('browse-card').ariaBusy = true;
-  const page = await readPage(asked).catch((error) => ({ error: withSpellings(error.message) }));
+  const page = await readPage(asked).catch((error) => ({ error }));
   if (asked !== shown) return;
 
   const folders = page.prefixes ?? [], entries = withFields(page), leases = page.leases ?? [];
@@ -29,18 +29,19 @@ export async function list(place, onPage, { ...position }) {
     place.goTo({ skip: other.before });
   });
   $('browse-card').ariaBusy = false;
-  $('browse-error').textContent = page.error ?? '';
+  $('browse-error').textContent = page.error ? withSpellings(page.error.message) : '';
   $('unordered').hidden = page.ordered !== false;
   $('granted').hidden = !page.granted;
   $('browse-empty').textContent = rows || page.error ? '' : whyEmpty(asked, page);
-  shown.follows = page.leases && page.ordered; // Without order, a listing reads all keys of the tenant.
+  // Without order, a listing of leases reads all keys of the tenant.
+  shown.follows = page.error ? isOutage(page.error) : page.leases && page.ordered;
   onPage(folders, entries);
 }
 
 export const listAgain = () => shown && list(shown.place, shown.onPage, shown.position);
 
-// followLeases shows the leases again, because their holders and times change by themselves.
-export const followLeases = () => shown?.follows && listAgain();
+// followListing lists again after an outage, and lists leases again, whose holders and times change by themselves.
+export const followListing = () => shown?.follows && listAgain();
 
 // forgetListing drops the response to a request that is still running. The rows stay until others replace them.
 export function forgetListing() {

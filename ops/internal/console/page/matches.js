@@ -1,4 +1,5 @@
 // Shows a query while it runs: its matches, its count and progress, and its command line.
+import { isOutage } from './api.js';
 import { commandOf } from './command.js';
 import { quotingHint } from './conditions.js';
 import { copy } from './copy.js';
@@ -9,7 +10,7 @@ import { withSpellings } from './spelling.js';
 import { showKeys } from './table.js';
 
 // shown has the place and the query. Its field running stops a run, paused says that the count is to wait, and drawn
-// has the page and the number of rows in the table.
+// has the page and the number of rows in the table. retry repeats a run that an outage has failed.
 let shown;
 
 const counted = (n, one, many) => `${count(n)} ${n === 1 ? one : many}`;
@@ -36,6 +37,8 @@ export function stopQuery() {
 
 export const isPaused = () => !!shown?.paused;
 
+export const retryQuery = () => shown?.retry?.();
+
 // findAgain shows the same page anew, and counts again.
 export function findAgain() {
   if (!shown) return;
@@ -55,6 +58,7 @@ async function run(counts) {
   stopQuery();
   const asked = shown, running = shown.running = new AbortController();
   shown.paused = !counts;
+  shown.retry = undefined;
   $('matches').hidden = false;
   $('no-index').hidden = true;
   $('browse-error').textContent = '';
@@ -71,7 +75,9 @@ async function run(counts) {
   shown.running = undefined;
   shown.paused = !shown.query.isDone;
   draw();
-  if (failure) showFailure(failure);
+  if (!failure) return;
+  showFailure(failure);
+  if (isOutage(failure)) shown.retry = () => run(counts);
 }
 
 function draw() {

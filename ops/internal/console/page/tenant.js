@@ -1,6 +1,6 @@
 // The forms that create a tenant, freeze it and change its limits. Only the limits that the user has edited are sent.
 // No form has a tenant of its own: each acts on the one that the address selects, and its button names that one.
-import { api, explainFailure, read, request } from './api.js';
+import { api, explainFailure, isOutage, read, request } from './api.js';
 import { $, notify, visible } from './dom.js';
 import { revealTenant } from './tenants.js';
 import { go, linkWith } from './views.js';
@@ -8,6 +8,7 @@ import { go, linkWith } from './views.js';
 const creator = $('create-tenant'), editor = $('limit-tenant'), freezer = $('freeze-tenant');
 const fields = [...editor.querySelectorAll('input')], noLimit = -1;
 let shown = { set: {} }; // The selected tenant, with the limits that the fields had before they were edited.
+let nextAttempt;
 
 const limitsPath = (tenant) => `console/v1/tenants/${encodeURIComponent(tenant)}/limits`;
 const textOf = (limit) => (limit === noLimit ? 'unlimited' : `${limit || ''}`);
@@ -20,6 +21,7 @@ export function offerTenantForms(permitted) {
 
 // showTenant lets the forms follow the address. Nothing that was typed or chosen for one tenant remains for the next.
 export function showTenant(state) {
+  clearTimeout(nextAttempt);
   if (!state) return;
   if (state.tenant !== shown.tenant) select(state.tenant);
   if (shown.tenant) readLimits();
@@ -41,6 +43,8 @@ async function readLimits() {
   const asked = shown, { set, error } = await read(limitsPath(asked.tenant)).catch((error) => ({ error }));
   if (asked !== shown) return;
   $('limit-error').textContent = error?.message ?? '';
+  clearTimeout(nextAttempt);
+  if (error && isOutage(error)) nextAttempt = setTimeout(readLimits, 3000);
   if (error) return;
   for (const field of fields.filter((f) => !isEdited(f))) {
     shown.set[field.name] = set[field.name];

@@ -1,5 +1,5 @@
 // One key of the data view. Every change is conditional on a version that the user has seen.
-import { api, change, explainFailure, request } from './api.js';
+import { api, change, explainFailure, isOutage, request } from './api.js';
 import { copy } from './copy.js';
 import { $, bytes, dayAndClock, element, notify, timeLeft, visible } from './dom.js';
 import { compareWith, dropDraft, fillEditor, hasDraft, setSaving } from './editor.js';
@@ -86,7 +86,7 @@ async function load() {
   const key = await readKey();
   if (asked !== shown) return;
   showKey(key);
-  if (key.writable && isKnown(key) && hasDraft(key)) edit();
+  if (mode === 'edit') editor.elements.value.focus();
   if (asked.version && asked.version !== key.version) key.changed();
 }
 
@@ -97,16 +97,27 @@ export async function refreshKey(entries) {
     (mode === 'view' || mode === 'failed');
   if (!isIdle() || entries?.some((e) => e.key === asked.key && e.version === asked.version)) return;
   const key = await readKey();
-  if (!isIdle() || !isKnown(key) || key.version === asked.version) return;
+  if (!isIdle() || !isKnown(key) || (isKnown(asked) && key.version === asked.version)) return;
   showKey(key);
   if (!entries) key.changed();
 }
 
+export const retryKey = () => mode === 'failed' && isOutage(shown.error) && refreshKey([]);
+
+// showKey shows a key that was read, or its draft.
 function showKey(key) {
   shown = key;
-  setMode(key.error ? 'failed' : 'view');
-  if (key.error) $('value-error').textContent = withSpellings(key.error.message);
-  else showValue(key);
+  const isEdited = key.writable && hasDraft(key);
+  if (isEdited && isKnown(key)) {
+    edit();
+  } else if (key.error) {
+    setMode('failed');
+    const comfort = isEdited ? ' Your edit is kept, and comes back once the key can be read.' : '';
+    $('value-error').textContent = withSpellings(key.error.message) + comfort;
+  } else {
+    setMode('view');
+    showValue(key);
+  }
 }
 
 // textOf returns the text of a value, or undefined for binary data.
@@ -145,12 +156,12 @@ function showValue({ value, text, headers }) {
 function create() {
   $('value-name').textContent = 'New key';
   edit();
+  editor.elements.key.focus();
 }
 
 function edit() {
   setMode('edit');
   fillEditor(shown, save);
-  editor.elements[shown.isNew ? 'key' : 'value'].focus();
 }
 
 function close(next = '', deleted = false) {
@@ -230,7 +241,10 @@ $('value-card').addEventListener('keydown', (event) => {
   if (event.key === 'Escape' && editor.hidden) close();
   if (event.key === 'Enter' && (event.ctrlKey || event.metaKey) && !editor.hidden) editor.requestSubmit();
 });
-$('edit').addEventListener('click', edit);
+$('edit').addEventListener('click', () => {
+  edit();
+  editor.elements.value.focus();
+});
 // A terminal obeys pasted control characters, so the clipboard gets their escapes.
 $('copy-key').addEventListener('click', () => copy(visible(shown.key), $('stored-key')));
 $('reload').addEventListener('click', load);
