@@ -2,6 +2,7 @@
 // All paths are relative, so that a proxy can serve the page under a prefix.
 import { $ } from './dom.js';
 import { hasDrafts, reloadWithDrafts } from './drafts.js';
+import { messageOf } from './messages.js';
 
 const token = sessionStorage.getItem('token'), changeTimeout = 30_000;
 
@@ -13,7 +14,7 @@ export async function request(path, { headers, ...options } = {}) {
   });
   if (response.ok) return response;
   const body = await response.json().catch(() => ({ error: `The response has the status ${response.status}.` }));
-  const error = Object.assign(new Error(body.error), body, { status: response.status });
+  const error = Object.assign(new Error(), body, { message: messageOf(body), status: response.status });
   if (error.status === 401) askForToken(token ? error.message : '');
   throw error;
 }
@@ -47,7 +48,7 @@ export const isOutage = (error) => !error.status || error.status >= 500;
 // explainFailure returns the message of a change that has failed, and says if the change is in doubt.
 export function explainFailure(error) {
   const refused = error.outcome ? error.outcome === 'not_applied' : error.status < 500;
-  return refused ? error.message : `The change may have taken effect, or not. ${error.message}`;
+  return `${refused ? 'Nothing was changed.' : 'The change may have taken effect, or not.'} ${error.message}`;
 }
 
 export const signedOut = () => !$('login').hidden;

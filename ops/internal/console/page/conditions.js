@@ -4,6 +4,7 @@ import { invisible, visible } from './dom.js';
 import { isJSON, tokensOf, withEscapes } from './json.js';
 
 const listItem = /\s*("(?:[^"\\]|\\.)*"|[^,]*?)\s*,/gsy;
+const indexedOperators = ['=', 'in', '<', '<=', '>', '>=', 'starts_with'];
 const textOperators = ['starts_with', 'ends_with', 'contains'];
 // A name in a path can be quoted, as in votes["a.b"]. It may then have any character.
 const quotedName = String.raw`\["(?:[^"\\]|\\.)*"\]`;
@@ -65,9 +66,10 @@ export function combine({ conditions, match }) {
   return all;
 }
 
-// quotingHint explains why some conditions may match nothing, or returns ''. Postal codes and ids are often text.
-export function quotingHint(conditions) {
+// hintFor explains why some conditions may match nothing, or returns ''. Postal codes and ids are often text.
+export function hintFor(conditions) {
   for (const { field, json } of conditions) {
+    if (/ or /i.test(json)) return 'For either of several values, use "is one of", with commas between them.';
     const literal = tokensOf(json).find((token) => /^(-?\d|true|false)/.test(token));
     if (literal) return `If ${visible(field)} is stored as text, put the value in quotes: "${literal}".`;
   }
@@ -84,3 +86,14 @@ function conditionJSON({ field, operator, json, or, some }) {
 
 // countsAll reports whether a question has nothing by which an index could list keys. Any index can still count them.
 export const countsAll = ({ conditions, orderBy, scan }) => !conditions.length && !orderBy.length && !scan;
+
+// whyNoIndex says in the words of the filter bar why no index could serve a question, or returns ''.
+export function whyNoIndex(question) {
+  const { orderBy } = question, all = combine(question);
+  if (countsAll(question)) return 'To count without a condition, this folder needs an index of its own.';
+  if (new Set(orderBy.map((field) => field[0] === '-')).size > 1) return 'No index orders in two directions.';
+  if (orderBy.length || all.some((c) => indexedOperators.includes(c.operator))) return '';
+  if (all[0].or) return 'No index serves "match any". For either of several values of one field, use "is one of".';
+  if (all.some((c) => c.some)) return 'No index serves "all, in one element" alone. Add a condition on another field.';
+  return 'An index needs a condition with "is", "is one of", "starts with", <, ≤, > or ≥, or a field to order by.';
+}

@@ -1,6 +1,7 @@
 // The form that edits a key or creates one. It keeps a draft of all that is typed, until that is saved or cancelled.
 import { $, fromVisible, readable, visible } from './dom.js';
 import { draftOf, setDraft } from './drafts.js';
+import { parseExpiry } from './expiry.js';
 import { isDocument, looksLikeDocument } from './json.js';
 import { integerOrTime } from './spelling.js';
 
@@ -91,9 +92,20 @@ function withLineBreaksOf(original, typed) {
   return lines.map((line, i) => (i < lines.length - 1 ? line + breakAfter(i) : line)).join('');
 }
 
+function typedExpiry() {
+  const time = fields.ttl.value.trim();
+  if (!time) return { keep_ttl: !!version };
+  return time.toLowerCase() === 'never' ? {} : { ttl: `${parseExpiry(time)}ms` };
+}
+
 function save() {
-  const time = fields.ttl.value.trim(), expiry = { ttl: time !== 'never' && time, keep_ttl: !time && !!version };
-  onSave(fromVisible(fields.key.value), withLineBreaksOf(stored.text ?? '', fields.value.value), expiry, version);
+  const text = withLineBreaksOf(stored.text ?? '', fields.value.value);
+  try {
+    onSave(fromVisible(fields.key.value), text, typedExpiry(), version);
+  } catch (error) {
+    $('value-error').textContent = error.message;
+    fields.ttl.focus();
+  }
 }
 
 form.addEventListener('submit', (event) => {

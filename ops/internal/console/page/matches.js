@@ -1,7 +1,7 @@
 // Shows a query while it runs: its matches, its count and progress, and its command line.
 import { isOutage } from './api.js';
 import { commandOf } from './command.js';
-import { quotingHint } from './conditions.js';
+import { hintFor, whyNoIndex } from './conditions.js';
 import { copy } from './copy.js';
 import { $, count, element, readable, visible } from './dom.js';
 import { hidePages, showPages } from './pages.js';
@@ -88,7 +88,7 @@ function draw() {
   showPages(page.position, page.entries.length, query.pageIsFull && page.token, shown.onTurn);
   const isEmpty = page.ended && !page.entries.length;
   const none = page.position.previous ? 'No more documents match.'
-    : `No documents match. ${quotingHint(query.question.conditions)}`.trim();
+    : `No documents match. ${hintFor(query.question.conditions)}`.trim();
   $('browse-empty').textContent = isEmpty ? none : '';
 
   const hadFocus = $('progress').contains(document.activeElement);
@@ -130,7 +130,8 @@ function showFailure(error) {
 
   const [creation] = readable(error.message).match(/coordinator index create .*/) ?? [];
   const advice = ['For a frequent question, an administrator can create an index: ', element('code', {}, creation)];
-  $('index-advice').replaceChildren(...(creation ? advice : [withSpellings(error.message)]));
+  const cause = whyNoIndex(shown.query.question) || withSpellings(error.message);
+  $('index-advice').replaceChildren(...(creation ? advice : [cause]));
   $('no-index').hidden = false;
   $('command-line').hidden = $('no-command').hidden = true;
 }
