@@ -45,11 +45,11 @@ export function api(tenant, route, parameters = {}) {
 // isOutage reports whether an error may end by itself, so that a panel should read again.
 export const isOutage = (error) => !error.status || error.status >= 500;
 
+export const isInDoubt = (error) => (error.outcome ? error.outcome !== 'not_applied' : isOutage(error));
+
 // explainFailure returns the message of a change that has failed, and says if the change is in doubt.
-export function explainFailure(error) {
-  const refused = error.outcome ? error.outcome === 'not_applied' : error.status < 500;
-  return `${refused ? 'Nothing was changed.' : 'The change may have taken effect, or not.'} ${error.message}`;
-}
+export const explainFailure = (error) =>
+  `${isInDoubt(error) ? 'The change may have taken effect, or not.' : 'Nothing was changed.'} ${error.message}`;
 
 export const signedOut = () => !$('login').hidden;
 

@@ -28,7 +28,8 @@ export const line = (table, text, style) =>
 // Persian words and emoji have joiners between their characters, which are a part of the spelling.
 const joinable = String.raw`[^\0-\u024f\p{C}\p{Z}]`, joiner = String.raw`(?<=${joinable})[\u200c\u200d]${joinable}`;
 export const invisible = new RegExp(String.raw`(?!${joiner})[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]`, 'gu');
-const ambiguous = new RegExp(String.raw`${invisible.source}|\\(?=x[0-7][0-9a-f]|u\{[0-9a-f]{2,5}\})`, 'gu');
+const falseEscape = String.raw`\\(?=x[0-7][0-9a-f]|u\{[0-9a-f]{2,5}\})`;
+const ambiguous = new RegExp(`${invisible.source}|${falseEscape}`, 'gu');
 // misleading has what no prose needs: control characters other than white space, and those that reverse letters.
 export const misleading = /[^\P{Cc}\t\n\r]|[\u202d\u202e]/gu;
 
@@ -39,6 +40,9 @@ function escape(c) {
 
 // readable returns a value's text for reading. Unlike a key, nobody has to type it again, so it needs few escapes.
 export const readable = (text) => text.replace(misleading, escape);
+
+// retypable is readable for a text that somebody edits. fromVisible is its inverse.
+export const retypable = (text) => text.replace(new RegExp(`${misleading.source}|${falseEscape}`, 'gu'), escape);
 
 // visible writes the control characters of a key as \xNN, and other invisible ones as \u{NNNN}. fromVisible is its
 // inverse. A browser hides such characters or lets them reverse the text, and a text field drops line breaks.

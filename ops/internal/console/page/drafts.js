@@ -1,5 +1,6 @@
 // Edits that are not saved yet. The tab keeps them across other keys, reloads and new tokens, until somebody signs out.
-// A draft has the editor's fields, and the version that was edited. That of a new key belongs to the empty name.
+// A draft has the editor's fields, and the text and the version that were edited.
+// That of a new key belongs to the empty name.
 
 const drafts = new Map(JSON.parse(sessionStorage.getItem('drafts')) ?? []);
 let allStored = true;

@@ -1,6 +1,8 @@
 // The form that edits a key or creates one. It keeps a draft of all that is typed, until that is saved or cancelled.
-import { $, fromVisible, readable, visible } from './dom.js';
+import { differences } from './diff.js';
+import { $, fromVisible, visible } from './dom.js';
 import { draftOf, setDraft } from './drafts.js';
+import { fromEditable, noteOn, toEditable, withoutEscapes } from './editable.js';
 import { parseExpiry } from './expiry.js';
 import { isDocument, looksLikeDocument } from './json.js';
 import { integerOrTime } from './spelling.js';
@@ -8,6 +10,7 @@ import { integerOrTime } from './spelling.js';
 const form = $('editor'), fields = form.elements, lineBreak = /\r\n?|\n/g;
 // The key as the card has read it, and the version that a save replaces. The two differ after a conflict.
 let stored, version;
+let original, untouchedText; // The text with which the edit began, as it was stored and as the field had it.
 let onSave;
 
 const draftName = ({ key, isNew }) => (isNew ? '' : key);
@@ -19,35 +22,45 @@ export function fillEditor(key, save) {
   const draft = draftOf(key.tenant, draftName(key));
   stored = key;
   version = draft ? draft.version : key.version;
+  original = draft?.original ?? key.text ?? '';
+  untouchedText = toEditable(original).replace(lineBreak, '\n');
   onSave = save;
   fields.key.parentElement.hidden = !key.isNew;
   fields.key.value = draft?.key ?? visible(key.key);
-  fields.value.value = draft?.value ?? key.text ?? '';
+  fields.value.value = draft?.value ?? untouchedText;
+  $('editable-note').textContent = noteOn(original);
   fields.ttl.value = draft?.ttl ?? '';
   fields.ttl.placeholder = key.version ? 'unchanged' : 'never';
   offerParts();
   warnOfBrokenJSON();
-  showConflict();
+  compareWith(key);
 }
 
 function keepDraft() {
   const [key, value, ttl] = [fields.key, fields.value, fields.ttl].map((field) => field.value);
-  const untouched = !ttl && key === visible(stored.key) && value === (stored.text ?? '').replace(lineBreak, '\n');
-  setDraft(stored.tenant, draftName(stored), untouched ? undefined : { key, value, ttl, version });
+  const untouched = !ttl && key === visible(stored.key) && value === untouchedText;
+  setDraft(stored.tenant, draftName(stored), untouched ? undefined : { key, value, ttl, original, version });
 }
 
-// compareWith shows a newer state of the key beside the typed text.
+const textToStore = () => withLineBreaksOf(original, fromEditable(original, fields.value.value));
+const linesOf = (text) => toEditable(text).split(lineBreak);
+
+// compareWith shows how a newer state of the key differs from the typed text.
 export function compareWith(key) {
   stored = key;
   showConflict();
+  const first = $('theirs').querySelector('del, ins'), context = 40;
+  if (first) $('theirs').scrollTop = first.offsetTop - context;
 }
 
 function showConflict() {
-  $('conflict').hidden = version === stored.version;
-  $('theirs').hidden = !stored.version;
-  $('theirs').textContent = $('conflict').hidden ? '' : readable(stored.text ?? 'binary data');
+  // The same text is no conflict. It may be that of a save whose response was lost.
+  $('conflict').hidden = version === stored.version || stored.text === textToStore();
+  if ($('conflict').hidden) return;
+  $('theirs').hidden = $('legend').hidden = !stored.version;
+  $('theirs').replaceChildren(differences(linesOf(stored.text ?? 'binary data'), linesOf(textToStore())));
   $('conflict-cause').textContent =
-    `Since this edit began, the key ${stored.version ? 'has got this value:' : 'was deleted, or has expired.'}`;
+    `Since this edit began, the key ${stored.version ? 'has got another value.' : 'was deleted, or has expired.'}`;
   $('overwrite').textContent = stored.version ? 'Replace it with mine' : 'Create it again';
 }
 
@@ -73,7 +86,7 @@ function offerParts() {
 
 // breaksDocument reports whether the typed text is no JSON document, although the key has or is meant to have one.
 function breaksDocument() {
-  const typed = fields.value.value, before = stored.text ?? '';
+  const typed = withoutEscapes(original, fields.value.value), before = stored.text ?? '';
   const meant = looksLikeDocument(before) ? isDocument(before) : looksLikeDocument(typed);
   return meant && !isDocument(typed);
 }
@@ -99,9 +112,8 @@ function typedExpiry() {
 }
 
 function save() {
-  const text = withLineBreaksOf(stored.text ?? '', fields.value.value);
   try {
-    onSave(fromVisible(fields.key.value), text, typedExpiry(), version);
+    onSave(fromVisible(fields.key.value), textToStore(), typedExpiry(), version);
   } catch (error) {
     $('value-error').textContent = error.message;
     fields.ttl.focus();
@@ -122,6 +134,7 @@ form.addEventListener('submit', (event) => {
 form.addEventListener('input', keepDraft);
 fields.key.addEventListener('input', offerParts);
 fields.value.addEventListener('input', warnOfBrokenJSON);
+fields.value.addEventListener('input', showConflict);
 $('save-text').addEventListener('click', save);
 $('use-parts').addEventListener('click', () => {
   fields.key.value = $('use-parts').textContent;

@@ -1,7 +1,7 @@
 // One key of the data view. Every change is conditional on a version that the user has seen.
-import { api, change, explainFailure, isOutage, request } from './api.js';
+import { api, change, explainFailure, isInDoubt, isOutage, request } from './api.js';
 import { copy } from './copy.js';
-import { $, bytes, dayAndClock, element, notify, timeLeft, visible } from './dom.js';
+import { $, bytes, dayAndClock, element, notify, readable, timeLeft, visible } from './dom.js';
 import { compareWith, dropDraft, fillEditor, hasDraft, setSaving } from './editor.js';
 import { formatJSON } from './json.js';
 import { spell, spelled, withSpellings } from './spelling.js';
@@ -13,6 +13,7 @@ const maxShown = 100_000, maxShownBinary = 1024, editor = $('editor');
 let shown = {};
 let opened, mode;
 let sending; // The key whose change is under way, and the controller that stops the wait for it.
+let doubted; // The path of the last save whose outcome has stayed unknown.
 
 const nameOf = (key) => visible(spell(key));
 
@@ -63,9 +64,9 @@ export function openKey(options) {
   else if (shown.key) load();
 }
 
-// readKey returns the shown key as it is stored now. An absent one has an error, and no version.
-async function readKey() {
-  const options = { ...shown, version: undefined, text: undefined, error: undefined };
+// readKey returns a key as it is stored now. An absent one has an error, and no version.
+async function readKey(asked = shown) {
+  const options = { ...asked, version: undefined, text: undefined, error: undefined };
   try {
     const response = await request(api(options.tenant, 'keys/', { key: options.key })), { headers } = response;
     const value = new Uint8Array(await response.arrayBuffer());
@@ -75,7 +76,8 @@ async function readKey() {
   }
 }
 
-const isKnown = ({ error }) => !error || error.reason === 'KEY_NOT_FOUND';
+const isAbsent = ({ error }) => error?.reason === 'KEY_NOT_FOUND';
+const isKnown = (key) => !key.error || isAbsent(key);
 
 async function load() {
   const asked = shown = { ...shown };
@@ -143,7 +145,7 @@ function showValue({ value, text, headers }) {
   $('changed').textContent = changed ? dayAndClock(changed) : '–';
   $('version').textContent = shown.version;
   const hex = () => Array.from(value.slice(0, maxShownBinary), (b) => b.toString(16).padStart(2, '0')).join(' ');
-  $('value').replaceChildren(json || (binary ? hex() : text.slice(0, maxShown)));
+  $('value').replaceChildren(json || (binary ? hex() : readable(text.slice(0, maxShown))));
   $('edit').hidden = !shown.writable || binary || !!type;
   $('delete').hidden = !shown.writable;
   URL.revokeObjectURL($('download').href);
@@ -196,29 +198,42 @@ async function save(key, text, expiry, version) {
   const asked = shown, body = new Blob([text], { type: 'application/octet-stream' });
   const error = await send('PUT', { key, ...expiry }, version, body);
   if (!error) {
-    dropDraft(asked);
-    succeed(asked, `Saved ${nameOf(key)}`, key);
+    finishSave(asked, key);
     return;
   }
 
-  if (isConflict(error) && asked === shown && !asked.isNew) {
-    const now = await readKey();
-    if (asked === shown && isKnown(now)) {
-      shown = now;
-      compareWith(now);
-      $('value-error').textContent = 'Nothing was saved, because the key has changed.';
-      now.changed();
-      return;
-    }
+  // A new key that exists already is somebody else's, unless an earlier attempt may have created it.
+  const path = api(asked.tenant, 'keys/', { key }), mayBeOwn = !asked.isNew || path === doubted;
+  if (isInDoubt(error)) doubted = path;
+  const now = isConflict(error) && mayBeOwn ? await readKey({ ...asked, key }) : { error };
+  const hasText = now.text === text;
+  if (hasText && expiry.keep_ttl) {
+    finishSave(asked, key);
+  } else if (hasText && asked === shown) {
+    await save(key, text, expiry, now.version); // An equal text does not show that the key has the typed expiry too.
+  } else if (isKnown(now) && asked === shown && !asked.isNew) {
+    shown = now;
+    compareWith(now);
+    $('value-error').textContent = 'Nothing was saved, because the key has changed.';
+    now.changed();
+  } else {
+    fail(asked, key, error);
   }
-  fail(asked, key, error);
+}
+
+function finishSave(asked, key) {
+  doubted = undefined;
+  dropDraft(asked);
+  succeed(asked, `Saved ${nameOf(key)}`, key);
 }
 
 async function remove() {
   if (mustWait()) return;
   const asked = shown, error = await send('DELETE', { key: asked.key }, asked.version);
-  if (error) fail(asked, asked.key, error);
-  else succeed(asked, `Deleted ${nameOf(asked.key)}`);
+  // After a lost response, the key is gone already.
+  const isGone = !error || (isConflict(error) && isAbsent(await readKey(asked)));
+  if (isGone) succeed(asked, `Deleted ${nameOf(asked.key)}`);
+  else fail(asked, asked.key, error);
 }
 
 function succeed(asked, notice, next) {

@@ -121,13 +121,18 @@ func TestDocumentsAreATable(t *testing.T) {
 		d.shows(t, "#copies .copy:first-child pre", prose[0])
 	})
 
-	t.Run("a record is read without needless escapes, and edited with them", func(t *testing.T) {
+	t.Run("a record is read and edited without needless escapes", func(t *testing.T) {
 		d.open(t, "escaped/")
 		says(t, d.ctx, "#keys td", `{"city":"Zürich"}`)
 		d.press(t, "#keys a")
 		d.shows(t, "#value .json-string", `"Zürich"`, `"\\u00fc 😀 \ud83d \" \u202e"`)
 		d.press(t, "#edit")
-		d.holds(t, values["escaped/1"])
+		d.holds(t, `{
+  "to": {
+    "city": "Zürich"
+  },
+  "raw": "\\u00fc 😀 \ud83d \" \u202e"
+}`)
 	})
 
 	t.Run("on a phone, a counter has one line, which nothing covers", func(t *testing.T) {

@@ -97,7 +97,7 @@ func TestEditor(t *testing.T) {
 			d.press(t, "#save")
 			says(t, d.ctx, "#value-error", "has changed")
 		}
-		d.shows(t, "#theirs", markup)
+		d.shows(t, "#theirs del, #theirs ins", markup, "mine")
 		d.holds(t, "mine")
 		d.hasNoMarkup(t)
 		inspect(t, d.ctx, "conflict")
