@@ -65,9 +65,12 @@ function show(s, fresh) {
 // withCommands turns text between backquotes into elements.
 const withCommands = (text) => text.split('`').map((part, i) => (i % 2 ? element('code', {}, part) : part));
 
+// Advice leaves the verdict as it is, but a tick would claim that nothing is left to do.
+const colourOf = (finding) => (!finding.severity && finding.do ? 'warn' : severities[finding.severity]);
+
 function showFindings(findings) {
   $('views').dataset.verdict = severities[findings[0].severity];
-  $('verdict').replaceChildren(...findings.map((f) => element('div', { class: `finding ${severities[f.severity]}` },
+  $('verdict').replaceChildren(...findings.map((f) => element('div', { class: `finding ${colourOf(f)}` },
     element('h2', {}, f.what), element('p', {}, f.means),
     f.do && element('p', { class: 'do' }, ...withCommands(f.do)))));
 }

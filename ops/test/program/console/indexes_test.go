@@ -37,6 +37,10 @@ func TestViewOfIndexes(t *testing.T) {
 		d.visit(t, "indexes")
 		d.shows(t, "#indexes code", "coordinator index check -tenant shop")
 		inspect(t, d.ctx, "unchecked")
+		d.visit(t, "overview")
+		says(t, d.ctx, "#verdict .warn", "A unique index has not passed its check.")
+		picture(t, d.ctx, "unchecked-overview")
+		d.visit(t, "indexes")
 
 		d.run(t, "delete", "seat/2")
 		d.run(t, "index", "check")
