@@ -1,5 +1,5 @@
 // "Look at a key": what each replica holds, and the steps of a read.
-import { $, duration, element, fromVisible, readable } from './dom.js';
+import { $, duration, element, fromVisible, readable, visible } from './dom.js';
 import { read } from './api.js';
 import { drawRing, nodeColor } from './ring.js';
 import { follow } from './streams.js';
@@ -101,6 +101,10 @@ function showKey(a) {
   drawRing($('ring'), a.ring, a.place, replicas,
     [`${holders.length} of ${a.ring.nodes.length}`, absence ? 'would hold it' : 'nodes hold it']);
   $('key-absent').textContent = absence;
+  if (absence && a.other_spelling) {
+    const key = visible(a.other_spelling);
+    $('key-absent').append(' But ', element('a', { href: linkWith({ key }) }, key), ' exists.');
+  }
   $('key-where').textContent = `A read asks ${
     a.replicas.map((r) => (r.standing === 'preferred' ? r.node : `${r.node} (${r.standing})`)).join(', then ')
   }. ` +

@@ -122,6 +122,15 @@ func TestAbsentKeyIsShownWhereItWouldBe(t *testing.T) {
 	}
 }
 
+func TestAbsentKeyLeadsToItsOtherSpelling(t *testing.T) {
+	d := newDesk(t, map[string]string{"user/=a1": "Ada"})
+	d.visit(t, "diagnosis?tenant=shop&key=user/1")
+	d.shows(t, "#key-absent", "This key is absent. But user/=a1 exists.")
+	inspect(t, d.ctx, "other-spelling")
+	d.press(t, "#key-absent a")
+	d.shows(t, "#copies pre", "Ada", "Ada", "Ada")
+}
+
 // Every listed key can be read and chosen, whatever its name and its type.
 func TestUnusualKeys(t *testing.T) {
 	grpc := freeAddress(t)
