@@ -62,10 +62,12 @@ export async function follow(path, options, onEvent, onLoss) {
   async function readStream(signal) {
     let isFirst = true;
     for await (const data of eventsOf(await request(path, { ...options, signal }))) {
-      await onEvent(data, isFirst);
+      const handled = onEvent(data, isFirst);
       isFirst = false;
       failures = 0;
+      // onEvent may need a connection. Tabs without a turn would hold all six while they wait for one.
       if (!hasTurn) return;
+      await handled;
     }
     throw new Error('The stream has ended.');
   }
