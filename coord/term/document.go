@@ -48,11 +48,9 @@ type member struct {
 	inner   string // inner is what follows the [], as a field of each element.
 	folds   bool
 
-	value   jsontext.Value // value is empty if the field is missing.
-	entered int            // entered counts the names of path that lead to where the decoder is.
-	inArray bool           // inArray is set if the field is missing because path leads through an array.
-	// arrayAfter counts the names of path that lead to that array. It is 0 if an element is the array.
-	arrayAfter int
+	value    jsontext.Value // value is empty if the field is missing.
+	entered  int            // entered counts the names of path that lead to where the decoder is.
+	hiddenBy obstacle       // hiddenBy is what path has met instead of an object, if anything.
 }
 
 // Read finds some valid fields of a value in one pass, and reports whether the value is one valid JSON object.
@@ -91,7 +89,7 @@ func (d *Document) begin(value []byte, fields []string) {
 		m := &d.members[i]
 		m.value = nil
 		m.entered = 0
-		m.inArray = false
+		m.hiddenBy = obstacle{}
 	}
 }
 
@@ -144,12 +142,16 @@ func (d *Document) readMember(depth int, name []byte) (err error) {
 	var isWanted, hasWanted bool // hasWanted is set if a field lies within the value.
 	for i := range d.members {
 		m := &d.members[i]
-		if m.entered == depth && depth < len(m.path) && m.path[depth].Text == string(name) {
+		switch {
+		case m.entered != depth || depth >= len(m.path):
+		case m.path[depth].Text == string(name):
 			m.value = nil // Of repeated names, only the last counts.
-			m.inArray = false
+			m.hiddenBy = obstacle{}
 			m.entered++
 			isWanted = true
 			hasWanted = hasWanted || m.entered < len(m.path)
+		case depth+1 < len(m.path) && m.value == nil && spellsWithDots(name, m.path[depth:]):
+			m.hiddenBy = obstacle{dottedName, depth}
 		}
 	}
 	if !isWanted {
@@ -176,12 +178,23 @@ func (d *Document) readMember(depth int, name []byte) (err error) {
 		m.entered = depth
 		if len(m.path) == depth+1 {
 			m.value = value
-		} else if value.Kind() == '[' {
-			m.inArray = true
-			m.arrayAfter = depth + 1
+		} else if value.Kind() != '{' {
+			m.hiddenBy = obstacleOf(value, depth+1)
 		}
 	}
 	return nil
+}
+
+// spellsWithDots reports whether one name is several others, with dots between them.
+func spellsWithDots(name []byte, names []Name) bool {
+	for i, part := range names {
+		rest, hasDot := bytes.CutPrefix(name, []byte("."))
+		if hasDot != (i > 0) || !bytes.HasPrefix(rest, []byte(part.Text)) {
+			return false
+		}
+		name = rest[len(part.Text):]
+	}
+	return len(name) == 0
 }
 
 // member returns one of the fields of Read. Callers mostly ask in that order, so the search begins at the last one.
@@ -254,20 +267,20 @@ func (d *Document) Terms(field string) iter.Seq2[[]byte, jsontext.Value] {
 	}
 }
 
-// values yields the value of a field, or one for each element, and whether an array in the way has hidden that value.
-func (d *Document) values(m *member) iter.Seq2[jsontext.Value, bool] {
-	return func(yield func(jsontext.Value, bool) bool) {
+// values yields the value of a field, or one for each element, and what has hidden that value.
+func (d *Document) values(m *member) iter.Seq2[jsontext.Value, obstacle] {
+	return func(yield func(jsontext.Value, obstacle) bool) {
 		if !m.isArray {
-			yield(m.value, m.inArray)
+			yield(m.value, m.hiddenBy)
 			return
 		}
 		for value := range d.elements(m.value) {
-			inArray := false
+			var hiddenBy obstacle
 			if m.inner != "" {
 				inner := &d.readElement(value, []string{m.inner}).members[0]
-				value, inArray = inner.value, inner.inArray
+				value, hiddenBy = inner.value, inner.hiddenBy
 			}
-			if !yield(value, inArray) {
+			if !yield(value, hiddenBy) {
 				return
 			}
 		}
@@ -313,9 +326,8 @@ func (d *Document) readElement(element jsontext.Value, fields []string) *Documen
 	for i := range e.members {
 		if m := &e.members[i]; len(m.path) == 0 {
 			m.value = element
-		} else if element.Kind() == '[' {
-			m.inArray = true
-			m.arrayAfter = 0
+		} else if element.Kind() != '{' {
+			m.hiddenBy = obstacleOf(element, 0)
 		}
 	}
 	return e

@@ -63,9 +63,9 @@ func (f Filter) judgeByElements(d *Document, v *Verdict) {
 func (s *search) test(element *Document) {
 	inner := &element.members[s.inner]
 	// A missing field takes no bytes of the value, so it must not cost a test. No condition on elements asks for null.
-	isMissing := len(inner.value) == 0 && !inner.inArray
-	if s.found.is(true) || isMissing || !element.reread(len(inner.value)) {
+	isMissing := len(inner.value) == 0 && inner.hiddenBy.cause == noCause
+	if s.found.is(true) || isMissing || !element.reread(max(len(inner.value), 1)) {
 		return
 	}
-	s.found = s.found.or(s.Condition.test(element, s.member, inner.value, inner.inArray))
+	s.found = s.found.or(s.Condition.test(element, s.member, inner.value, inner.hiddenBy))
 }

@@ -25,17 +25,17 @@ type Entries struct {
 	Elements      []string
 	// Crowded is set if there would be too many entries. There are none then, and every query must read the key.
 	Crowded bool
-	// Marked is set if an array is in the way of a field. The key then has a further entry, whose term is ArrayMark.
+	// Marked is set if Document.MisfitIn finds one of the fields. The key then has an entry with the term Mark.
 	Marked bool
 }
 
-// ArrayMark is the term of the entry that marks a key. It lies outside of All, so only a walk of marks meets it.
-const ArrayMark = "\x00\xff"
+// Mark is the term of the entry that marks a key. It lies outside of All, so only a walk of marks meets it.
+const Mark = "\x00\xff"
 
 // Entries returns the entries of a key with this document, in an index on some fields.
 func (d *Document) Entries(key string, fields []string) Entries {
 	array := slices.IndexFunc(fields, IsArray)
-	marked := d.Format >= coord.TermFormat3 && d.ArrayIn(fields) != nil
+	marked := d.Format >= coord.TermFormat3 && d.MisfitIn(fields) != nil
 	if array < 0 {
 		return Entries{Elements: []string{d.Join(fields)}, Marked: marked}
 	}
@@ -159,8 +159,11 @@ func CheckOrder(fields []string) error {
 	for _, field := range fields {
 		// These would order by a field that nobody has. The caller has taken off the - of a descending field.
 		lower := strings.ToLower(field)
-		if strings.IndexAny(field, "-+") == 0 || strings.HasSuffix(lower, " desc") || strings.HasSuffix(lower, " asc") {
-			return invalid("order_by: %.64q has a direction, want at most one - in front of the field", field)
+		ends := func(direction string) bool { return strings.HasSuffix(lower, direction) }
+		directions := []string{" asc", " desc", ":asc", ":desc"}
+		if strings.IndexAny(field, "-+ ") == 0 || slices.ContainsFunc(directions, ends) {
+			return invalid("order_by: %.64q has a direction or a space, want at most one - in front of the field",
+				field)
 		}
 	}
 	if err := checkCommas("order_by", fields); err != nil {

@@ -31,8 +31,10 @@ type Condition struct {
 	readsText bool
 	part      []byte
 
-	types      typeSet // types are those of the operands.
-	boundsTime bool    // boundsTime is set if the operand of <, <=, > or >= is a time.
+	types     typeSet // types are those of the operands.
+	namesTime bool    // namesTime is set if one of the operands is a time.
+	// misplacesTimes is set if the operand of <, <=, > or >= is a text that has no place among times.
+	misplacesTimes bool
 
 	// nested has the alternatives of an "or", or the one filter of "some", which reads elementFields.
 	nested        []Filter
@@ -54,6 +56,8 @@ func (c *Condition) Narrows() bool {
 	}
 	return c.IsEquality()
 }
+
+func (c *Condition) isBound() bool { return c.Operator[0] == '<' || c.Operator[0] == '>' }
 
 // IsExact reports whether a condition that Narrows passes every term from the first of Terms to the last.
 func (c *Condition) IsExact() bool { return len(c.Terms) == 1 && !c.readsText }
@@ -188,8 +192,8 @@ func (c *Condition) judge(d *Document) (found truth) {
 		return found
 	}
 
-	for value, inArray := range d.values(m) {
-		found = found.or(c.test(d, m, value, inArray))
+	for value, hiddenBy := range d.values(m) {
+		found = found.or(c.test(d, m, value, hiddenBy))
 		if found.is(true) {
 			break
 		}
@@ -203,9 +207,9 @@ func (c *Condition) given(found truth) truth {
 }
 
 // test is finds for one value of a field, with any misfit.
-func (c *Condition) test(d *Document, m *member, value jsontext.Value, inArray bool) truth {
+func (c *Condition) test(d *Document, m *member, value jsontext.Value, hiddenBy obstacle) truth {
 	found := c.finds(d, value, m.folds)
-	return truth{found, c.misfitOf(d, m, value, inArray, found)}
+	return truth{found, c.misfitOf(d, m, value, hiddenBy, found)}
 }
 
 // finds reports whether one of a document's values is what the condition asks for, or what a negation excludes.

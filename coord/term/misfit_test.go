@@ -28,7 +28,7 @@ func expectMisfit(t *testing.T, where, value string, forChange bool, want string
 	}
 }
 
-func TestAnArrayInTheWayIsAMisfitThatShowsTheSpelling(t *testing.T) {
+func TestAnArrayOrADottedNameIsAMisfitThatShowsTheSpelling(t *testing.T) {
 	for _, c := range [][3]string{
 		{`[["a","!=","keep"]]`, `{"a":["keep"]}`, "is an array; want a[] for"},
 		{`[["a[nocase]","=","x"]]`, `{"a":[]}`, "want a[][nocase] for"},
@@ -39,8 +39,16 @@ func TestAnArrayInTheWayIsAMisfitThatShowsTheSpelling(t *testing.T) {
 		{`[["a[].b","!=",1],["a[].c","!=",1]]`, `{"a":[[{"b":1}]]}`, `want "some"`},
 		{`[["a.b[]","!=",1]]`, `{"a":[{"b":[1]}]}`, `want "some"`},
 		{`[["a.b","some",[["","=",1]]]]`, `{"a":[{"b":[1]}]}`, `want "some"`},
+		{`[["a.0.b","!=",1]]`, `{"a":[{"b":1}]}`, "want a[].b for"},
+
+		{`[["a.b","!=",1]]`, `{"a.b":1}`, `want ["a.b"] for`},
+		{`[["a.b.c","=",null,"nullable"]]`, `{"a":{"b.c":1}}`, `want a["b.c"] for`},
+		{`[["a.b[].c","!=",1]]`, `{"a.b":[{"c":1}]}`, `want ["a.b"][].c for`},
+		{`[["a[].b.c","!=",1]]`, `{"a":[{"b.c":1}]}`, `want a[]["b.c"] for`},
 
 		{`[["a","=",null,"nullable"]]`, `{"a":[1]}`, ""},
+		{`[["a.b","=",1]]`, `{"a":{"b":2},"a.b":1,"a.bc":1}`, ""},
+		{`[["a.b","=",1]]`, `{"a.b":1,"a":{"b":2}}`, ""},
 		{`[["a","!=",null,"nullable"]]`, `{"a":[]}`, ""},
 		{`[["a","in",[]]]`, `{"a":[1]}`, ""},
 		{`[["a[]","!=",1]]`, `{"a":[2,null]}`, ""},
@@ -55,7 +63,14 @@ func TestOnlyAChangeMindsOtherTypes(t *testing.T) {
 		{`[["a","!=",true]]`, `{"a":"true"}`, "another type"},
 		{`[["a","not_in",[1,null],"nullable"]]`, `{"a":"1"}`, "another type"},
 		{`[["a[]","!=","gold"]]`, `{"a":[{"sku":"gold"}]}`, "another type"},
-		{`[["a[]","!=","keep"]]`, `{"a":"keep"}`, "has no array"},
+		{`[["a[]","!=","keep"]]`, `{"a":"keep"}`, "single value"},
+		{`[["a.b","!=","ada"]]`, `{"a":"ada"}`, "single value"},
+		{`[["a[].b","!=","x"],["a[].c","!=","x"]]`, `{"a":["x"]}`, "single value"},
+		{`[["a","<","2026/05/01"]]`, `{"a":"2026-12-01"}`, "bound is none"},
+		{`[["a","<","now"]]`, `{"a":"2030-12-01T09:00:00Z"}`, "bound is none"},
+		{`[["a","<","2026-05-01T09:00Z"]]`, `{"a":"2026-05-01, 23:00"}`, "no time"},
+		{`[["a","<","2026-05-01T09:00Z"]]`, `{"a":"0"}`, "no time"},
+		{`[["a","!=","2026-05-01T09:00Z"]]`, `{"a":"2026-05-01 11:00 CEST"}`, "no time"},
 		{`[["a","<","2026-05-01T12:00:00Z"]]`, `{"a":"12/31/2030"}`, "no time"},
 		{`[["a","<","2026-05-01"]]`, `{"a":""}`, "no time"},
 		{`[["a","<","2026-05-01T12:00:00Z"]]`, `{"a":"2026-05-01 11:00 PM"}`, "no time"},
@@ -67,6 +82,9 @@ func TestOnlyAChangeMindsOtherTypes(t *testing.T) {
 		{`[["a","=",true]]`, `{"a":"true"}`, ""},
 		{`[["a","<","2026-05-01"]]`, `{"a":"never"}`, ""},
 		{`[["a","<","2026-05-01"]]`, `{"a":"2026-04"}`, ""},
+		{`[["a","<","2026-05"],["a",">",""]]`, `{"a":"2026-04-30 12:00"}`, ""},
+		{`[["a","!=","2026-05-01"]]`, `{"a":"never"}`, ""},
+		{`[["a.b","!=",1]]`, `{"a":null}`, ""},
 	} {
 		expectMisfit(t, c[0], c[1], false, "")
 		expectMisfit(t, c[0], c[1], true, c[2])

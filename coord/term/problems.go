@@ -16,7 +16,7 @@ func (d *Document) problemOfFields(fields []string) string {
 		m := d.member(field)
 		var problem string
 		switch kind := m.value.Kind(); {
-		case m.inArray:
+		case m.hiddenBy.cause == arrayInTheWay:
 			problem = "leads through an array"
 		case kind == '{':
 			problem = "is an object"

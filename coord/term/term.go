@@ -23,7 +23,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// A term begins with its type. None begins with 0, which storage nodes use for opaque keys, and for ArrayMark.
+// A term begins with its type. None begins with 0, which storage nodes use for opaque keys, and for Mark.
 const (
 	typeNull = 1 + iota
 	typeBoolean

@@ -288,6 +288,7 @@ func TestOrdersAndUniqueIndexesRefuseFieldsInArrays(t *testing.T) {
 func TestFieldsThatNobodyHasAreRefused(t *testing.T) {
 	for field, want := range map[string]string{
 		"priority,due": "has a comma", "a.b, c": "has a comma", "due ASC": "has a direction", "+due": "has a direction",
+		"due:desc": "has a direction", " due": "or a space",
 	} {
 		wantRefusal(t, field, CheckOrder([]string{field}), want)
 	}

@@ -12,7 +12,7 @@ import (
 
 // In these shapes, 0 stands for any digit.
 const (
-	monthShape  = "0000-00"
+	yearShape   = "0000"
 	dateShape   = "0000-00-00"
 	minuteShape = "00:00"
 	clockShape  = "00:00:00"
@@ -129,16 +129,18 @@ func cutAnnotations(text []byte) (_ []byte, namesZone bool) {
 // usualZone returns the zone of RFC 3339 for what follows a clock, such as "", " UTC", "+02" or " +0200 CEST".
 func usualZone(text []byte) (zone []byte, ok bool) {
 	zone, abbreviation, hasAbbreviation := bytes.Cut(bytes.TrimPrefix(text, []byte(" ")), []byte(" "))
+	abbreviation, _, _ = bytes.Cut(abbreviation, []byte(" m=")) // Go adds the reading of its monotonic clock.
 	if len(text) == 0 || (isUTC(zone) && !hasAbbreviation) {
 		return []byte("Z"), true
 	}
-	// A word such as PM would change the meaning, and no zone has so short a name.
-	isNoCapital := func(r rune) bool { return r < 'A' || r > 'Z' }
-	if hasAbbreviation && (len(abbreviation) <= len("PM") || bytes.ContainsFunc(abbreviation, isNoCapital)) {
-		return nil, false
-	}
 	zone = withColon(zone)
-	return zone, isZone(zone)
+	return zone, isZone(zone) && (!hasAbbreviation || isAbbreviation(abbreviation))
+}
+
+// isAbbreviation reports whether a word names a zone, as CEST and +03 do. PM would change the meaning of a clock.
+func isAbbreviation(word []byte) bool {
+	isNoCapital := func(r rune) bool { return r < 'A' || r > 'Z' }
+	return isZone(withColon(word)) || (len(word) > len("PM") && !bytes.ContainsFunc(word, isNoCapital))
 }
 
 func isUTC(name []byte) bool {
@@ -167,13 +169,12 @@ func isZone(zone []byte) bool {
 // sortsAmongTimes reports whether a text has the place among the times that its reader expects. "2026-04" has, but
 // "04/30/2026" has not, and neither has a clock in a zone such as CEST.
 func sortsAmongTimes(text []byte, format coord.TermFormat) bool {
-	switch {
-	case beginsLike(text, dateShape+" 0"):
-		return isTime(text, format)
-	case beginsLike(text, dateShape+"T0"):
-		return isTime(text, coord.NewestTermFormat) // As text, it sorts like the same clock in UTC.
+	const hourShape = dateShape + "T00"
+	if len(text) <= len(hourShape) {
+		return beginsLike(text, hourShape[:len(text)])
 	}
-	return beginsLike(text, monthShape)
+	// Where a time with a T and no zone is text, it sorts like the same clock in UTC.
+	return isTime(text, format) || (beginsLike(text, hourShape) && isTime(text, coord.NewestTermFormat))
 }
 
 // timesBeginningWith returns an interval with the terms of all times whose spelling has a beginning, and of some

@@ -225,14 +225,14 @@ func (p *filterParser) readValue(c *Condition) (err error) {
 	p.sawNull = p.PeekKind() == 'n'
 	switch c.Operator {
 	case "=", "!=":
-		c.Terms, err = how.equalTo(p.next())
+		c.Terms, err = how.equalTo(p.nextOperand(c))
 	case "in", "not_in":
-		c.Terms, err = p.readAlternatives(how)
+		c.Terms, err = p.readAlternatives(c, how)
 		c.isVoid = c.IsNegation() && len(c.Terms) == 0
 	case "<", "<=", ">", ">=":
-		bound := p.next()
+		bound := p.nextOperand(c)
 		c.Terms, err = how.boundedBy(c.Operator, bound)
-		c.boundsTime = bound.Kind() == '"' && isTime(Unquote(bound), p.format)
+		c.misplacesTimes = bound.Kind() == '"' && !sortsAmongTimes(Unquote(bound), p.format)
 	case "starts_with":
 		err = how.setBeginning(c, p.next())
 	case "contains", "ends_with":
@@ -261,13 +261,20 @@ var errNullElement = errors.New(`compares elements with null; want "some" for su
 	`["items", "some", [["price", "=", null, "nullable"]]], ` +
 	`or the array itself, as in ["items", "=", null, "nullable"]`)
 
-func (p *filterParser) readAlternatives(how comparison) (terms []coord.Interval, err error) {
+// nextOperand reads a value with which a condition compares.
+func (p *filterParser) nextOperand(c *Condition) jsontext.Value {
+	value := p.next()
+	c.namesTime = c.namesTime || (value.Kind() == '"' && isTime(Unquote(value), p.format))
+	return value
+}
+
+func (p *filterParser) readAlternatives(c *Condition, how comparison) (terms []coord.Interval, err error) {
 	if p.PeekKind() != '[' {
 		return nil, errors.New(`has no array, want one as in ["status", "in", ["open", "paid"]]`)
 	}
 	for range p.items() {
 		p.sawNull = p.sawNull || p.PeekKind() == 'n'
-		one, err := how.equalTo(p.next())
+		one, err := how.equalTo(p.nextOperand(c))
 		if err != nil {
 			return nil, err
 		}

@@ -10,8 +10,8 @@ import (
 )
 
 // A page meets a misfit (term.Misfit) when it parses a value. But an index hides many of those values: it has the
-// array of "tags" far from the entries for "keep". So the nodes mark the keys that have an array in the way of an
-// indexed field, and say with each page whether the prefix has any. Only then does the query walk the marked keys.
+// array of "tags" far from the entries for "keep". So the nodes mark the keys with such an indexed field, and say with
+// each page whether the prefix has any. Only then does the query walk the marked keys.
 
 // sampledMarks is how many marked keys a query or a change examines. Either is right without the others, because a
 // change tests each key again before it writes. An aggregate examines all.
@@ -27,7 +27,7 @@ func (p *page) matches(key string, value []byte) bool {
 	}
 	verdict := p.filter.Judge(&p.document)
 	if verdict.Misfit == nil && verdict.Unmet == nil && p.misfit == nil {
-		verdict.Misfit = p.document.ArrayIn(p.plain)
+		verdict.Misfit = p.document.MisfitIn(p.plain)
 	}
 
 	// A sort by key meets the keys of earlier pages again, in which a patch may have made the array.
@@ -74,7 +74,7 @@ func (p *page) examineMarks(ctx context.Context, m coord.Meter) error {
 // walkOfMarks returns a query that judges the marked keys after a name, and fails at the first misfit.
 func (p *page) walkOfMarks(after string) *query {
 	walk := &query{Runner: p.Runner, format: p.format, filter: p.filter, plain: p.plain}
-	walk.onlyPlan = &plan{index: p.plan.index, fixed: []string{term.ArrayMark}, marks: true}
+	walk.onlyPlan = &plan{index: p.plan.index, fixed: []string{term.Mark}, marks: true}
 	walk.QueryRequest = coord.QueryRequest{
 		Tenant: p.Tenant, Prefix: p.Prefix, ForChange: p.ForChange, Count: true, Limit: maxStretch,
 		After: &coord.QueryCursor{Name: after},

@@ -33,6 +33,7 @@ type dialect struct {
 	header          *csvHeader
 	quotes, escapes verdict
 	seen            signs
+	emptyNull       int // emptyNull is the first line with an empty cell that was taken for null, or 0.
 	warn            func(line int, text string)
 	warned          map[string]bool
 }
@@ -186,7 +187,7 @@ func (d *dialect) text(c cell, typed bool, line int) (text string, isNull bool, 
 	s := d.syntax()
 	switch {
 	case c == cell{}:
-		return "", !s.escapes && (d.quotes.isSpecial() || d.null() == ""), nil
+		return "", d.isEmptyNull(line), nil
 	case c == cell{text: nullMark}, c == cell{text: nullWord}:
 		return c.text, typed || d.isNull(c.text, line), nil
 	case c.quoted && d.quotes == undecided:
@@ -215,9 +216,22 @@ func (d *dialect) text(c cell, typed bool, line int) (text string, isNull bool, 
 	return text, false, err
 }
 
+// isEmptyNull reports whether an empty cell is null in this file, as far as the file has been read.
+func (d *dialect) isEmptyNull(line int) bool {
+	isNull := !d.syntax().escapes && (d.quotes.isSpecial() || d.null() == "")
+	if isNull && d.emptyNull == 0 {
+		d.emptyNull = line
+	}
+	return isNull
+}
+
 // isNull reports whether nullMark or nullWord is null in this file, and warns if the file leaves that open.
 func (d *dialect) isNull(word string, line int) bool {
 	null := d.null()
+	if word == null && d.emptyNull > 0 && !d.quotes.isSpecial() {
+		d.warnOnce(d.emptyNull, fmt.Sprintf("empty cells were taken for missing fields, but the file turns out to "+
+			"have %s for those; if they are empty texts, %s", word, adviceOnTabs))
+	}
 	switch {
 	case d.header.quotesAll(), null == nullMark && d.mayHaveNullWord():
 	case word == null:

@@ -172,3 +172,10 @@ func TestLaterBlockShowsTheDialect(t *testing.T) {
 		t.Errorf("%.40q, %q", documents, messages)
 	}
 }
+
+func TestLateNullMarkNamesTheEmptyCellsBeforeIt(t *testing.T) {
+	_, messages := readTable(t, "id\ta\n1\t\n2\t"+strings.Repeat("p", blockBytes)+"\n3\t\\N\n")
+	if len(messages) != 1 || !strings.HasPrefix(messages[0], "line 2: empty cells were taken for missing fields") {
+		t.Errorf("the messages are %q", messages)
+	}
+}

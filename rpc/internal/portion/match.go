@@ -15,7 +15,7 @@ func (x *execution) matches(i int, found *coord.State) (bool, error) {
 
 	verdict := c.where.Judge(d)
 	if verdict.Unmet == nil && verdict.Misfit == nil {
-		verdict.Misfit = d.ArrayIn(c.order)
+		verdict.Misfit = d.MisfitIn(c.order)
 	}
 	switch {
 	case d.Err() != nil:

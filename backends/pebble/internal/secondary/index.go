@@ -4,7 +4,7 @@
 //
 //	entry   'e' | keyspace | NUL | concrete prefix | NUL | term | NUL | key             ->  token | head
 //	opaque  'e' | keyspace | NUL | concrete prefix | NUL | NUL | timestamp | NUL | key  ->  token | locked
-//	mark    'e' | keyspace | NUL | concrete prefix | NUL | term.ArrayMark | NUL | key   ->  token | head
+//	mark    'e' | keyspace | NUL | concrete prefix | NUL | term.Mark | NUL | key        ->  token | head
 //	terms   't' | keyspace | NUL | key                                                  ->  the terms of a long value
 //	size    's' | keyspace                                                              ->  the bytes of the entries
 //	state   'c'                                                                         ->  the counts and the cursor

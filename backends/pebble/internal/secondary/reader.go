@@ -74,7 +74,7 @@ func (r *Reader) OpaqueKeys(page *coord.ScanPage) error {
 	}
 	w := r.newWalk(r.iterators[0], "", term.WithPrefix(opaqueTerm), false)
 	for w.next(); w.valid; w.next() {
-		page.HasMarks = bytes.HasPrefix(w.name(), []byte(term.ArrayMark))
+		page.HasMarks = bytes.HasPrefix(w.name(), []byte(term.Mark))
 		page.MoreOpaque = !page.HasMarks && len(page.Opaque) == coord.MaxOpaqueKeys
 		if page.HasMarks || page.MoreOpaque {
 			return nil

@@ -21,7 +21,7 @@ const (
 )
 
 // opaqueTerm begins the term in an opaque key's row. It is below all other terms. A timestamp follows, which is not
-// negative, so these rows also precede those with term.ArrayMark.
+// negative, so these rows also precede those with term.Mark.
 const opaqueTerm = "\x00"
 
 const tokenBytes = 8
@@ -85,7 +85,7 @@ func (s *Set) Replace(b *layout.Batch, x *Index, key *coord.Position, before, af
 		}
 	}
 	if before.Marked && !after.Marked {
-		b.Remove(rowOf(term.ArrayMark))
+		b.Remove(rowOf(term.Mark))
 		died = true
 	}
 	if before.opaque() {
@@ -101,7 +101,7 @@ func (s *Set) Replace(b *layout.Batch, x *Index, key *coord.Position, before, af
 		}
 	}
 	if after.Marked {
-		b.Put(rowOf(term.ArrayMark), s.value)
+		b.Put(rowOf(term.Mark), s.value)
 		s.added.add(key.Keyspace, s.row)
 	}
 	if after.opaque() {
