@@ -115,9 +115,9 @@ def test_times_of_other_writers_are_read(text: str) -> None:
     assert time == datetime(2026, 5, 1, 9, 0, 0, 120_000, tzinfo=timezone.utc)
 
 
-def test_time_without_a_zone_is_written_back() -> None:
-    stored = b'"2026-05-01T09:00:00"'
-    assert pairdb.Codec().encode(pairdb.Codec().decode(stored, datetime)) == stored
+def test_stored_time_without_a_zone_is_written_back_as_utc() -> None:
+    time = pairdb.Codec().decode(b'"2026-05-01T09:00:00"', datetime)
+    assert pairdb.Codec().encode(time) == b'"2026-05-01T09:00:00+00:00"'
 
 
 @pytest.mark.parametrize("number", ["1", "0.10000000000000000001"])
@@ -138,7 +138,9 @@ def test_dataclass_keeps_decimals(pairdb_client: pairdb.Client) -> None:
     assert repr(entry.decode(Invoice)) == repr(invoice)
 
 
-@pytest.mark.parametrize("value", [Decimal("NaN"), [Decimal(1), float("inf")], {"a": Decimal(1), (1,): 2}])
+@pytest.mark.parametrize(
+    "value", [Decimal("NaN"), [Decimal(1), float("inf")], {"a": Decimal(1), (1,): 2}, datetime(2026, 5, 1)]
+)
 def test_value_without_json_is_refused(pairdb_client: pairdb.Client, value: object) -> None:
     with pytest.raises(pairdb.InvalidRequest, match="cannot encode"):
         pairdb_client.put("k", value)

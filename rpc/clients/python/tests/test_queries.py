@@ -87,7 +87,6 @@ def test_long_count_begins_again_as_one_request(blocking: Client, connect: Conne
         (UUID(int=10), '"00000000-0000-0000-0000-00000000000a"', "10"),
         (date(2026, 5, 1), '"2026-05-01"', '"2026-05-02"'),
         (datetime(2026, 5, 1, 2, tzinfo=timezone(timedelta(hours=2))), '"2026-05-01T00:00:00Z"', '"2026-05-02"'),
-        (datetime(2026, 5, 1, 2), '"2026-05-01T04:00:00+02:00"', '"2026-05-01T02:00:00+02:00"'),
     ],
 )
 def test_native_values_compare_exactly(blocking: Client, value: object, equal: str, near: str) -> None:
@@ -95,7 +94,7 @@ def test_native_values_compare_exactly(blocking: Client, value: object, equal: s
     assert [entry.key for entry in blocking.query("", {"v": value}, scan=True)] == ["equal"]
 
 
-@pytest.mark.parametrize("value", [float("nan"), Decimal("Inf"), b"a", [1], {1: 1}, "\ud800"])
+@pytest.mark.parametrize("value", [float("nan"), Decimal("Inf"), datetime(2026, 5, 1), b"a", [1], {1: 1}, "\ud800"])
 def test_unclear_values_are_refused_by_their_field(value: object) -> None:
     for condition in (value, op({"<": value}), op({"in": [value]})):
         with pytest.raises(InvalidRequest, match="owner"):

@@ -53,7 +53,8 @@ def _convert(value: Any) -> object:
         case Decimal():
             raise _NeedsDigits
         case datetime() if value.utcoffset() is None:
-            return value.isoformat()  # Conditions take it for UTC, and it comes back as it was.
+            # Python means local time by it, and conditions would take it for UTC.
+            raise ValueError("the time has no zone, want one such as datetime.now(timezone.utc)")
         case datetime():
             return value.astimezone(timezone.utc).isoformat()  # RFC 3339 has no offsets with seconds.
         case date():
@@ -123,7 +124,7 @@ def _with_digits(value: Any) -> str:
 class Codec:
     """Stores strings as UTF-8, and other values, also dataclasses, as JSON. Subclass it for other formats.
 
-    A Decimal is a number with all its digits. A date and a datetime are text by ISO 8601, in UTC if it has a zone.
+    A Decimal is a number with all its digits. A date, and a datetime with a zone, are text by RFC 3339, in UTC.
     A UUID is text in lower case, with hyphens. A member of an Enum is its value.
     """
 
@@ -182,7 +183,8 @@ def _parse_time(text: str) -> datetime:
     # Python 3.10 reads no "Z", and only fractions of three or six digits. Postgres and Go write others.
     # JavaScript's Temporal appends the zone's name in brackets.
     with_microseconds = re.sub(r"\.\d+", lambda fraction: f"{fraction[0]:0<7.7}", text.partition("[")[0])
-    return datetime.fromisoformat(with_microseconds.replace("Z", "+00:00"))
+    time = datetime.fromisoformat(with_microseconds.replace("Z", "+00:00"))
+    return time if time.tzinfo else time.replace(tzinfo=timezone.utc)  # That is how conditions read it.
 
 
 def _with_floats(value: object) -> object:
