@@ -46,17 +46,15 @@ func (s Secret) Seal(tenant, token string) string {
 	return base64.RawURLEncoding.EncodeToString(s.cipher().Seal(header, nonce, padded, []byte(tenant)))
 }
 
-// Open is the inverse of Seal.
+// Open is the inverse of Seal. It returns a token that is not sealed as it is, because a program may have stored one
+// from before cluster version 8.
 func (s Secret) Open(tenant, token string) (string, error) {
-	if token == "" {
-		return token, nil
-	}
 	if len(token) > maxSealedToken {
 		return "", errPageToken
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(strings.TrimRight(token, "="))
 	if err != nil || len(raw) <= 1+nonceBytes || raw[0] != tokenSealed {
-		return "", errPageToken
+		return token, nil // The parser of the token's kind judges it.
 	}
 
 	padded, err := s.cipher().Open(nil, raw[1:1+nonceBytes], raw[1+nonceBytes:], []byte(tenant))

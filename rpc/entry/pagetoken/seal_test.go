@@ -46,7 +46,6 @@ func TestSealedTokenOpensNowhereElse(t *testing.T) {
 		"another tenant":    {secret, "blog", sealed, errPageToken},
 		"another cluster":   {"of another", "shop", sealed, errPageToken},
 		"a shortened token": {secret, "shop", sealed[:100], errPageToken},
-		"a token in clear":  {secret, "shop", afterName("n"), errPageToken},
 	} {
 		if _, err := c.secret.Open(c.tenant, c.token); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)

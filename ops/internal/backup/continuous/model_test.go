@@ -210,6 +210,12 @@ func (c *modelCluster) GetStatus(
 	return &pb.GetStatusResponse{}, c.fault(ctx)
 }
 
+func (c *modelCluster) ListRevocations(
+	ctx context.Context, _ *pb.ListRevocationsRequest, _ ...grpc.CallOption,
+) (*pb.ListRevocationsResponse, error) {
+	return &pb.ListRevocationsResponse{}, c.fault(ctx)
+}
+
 func (c *modelCluster) RecordBackup(
 	ctx context.Context, _ *pb.RecordBackupRequest, _ ...grpc.CallOption,
 ) (*pb.RecordBackupResponse, error) {

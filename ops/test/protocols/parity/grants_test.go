@@ -221,7 +221,6 @@ func TestListingLiesWithinOneGrant(t *testing.T) {
 	attack(t, func(s *site, token string) {
 		c := connectGRPC(s, token).(*grpcClient)
 		byToken := pagetoken.ForKeys(&coord.KeysRequest{Tenant: cluster.Tenant}, new(coord.Cursor))
-		byToken = s.gate.SealPageToken(cluster.Tenant, byToken)
 		for r, reason := range map[*pb.ListKeysRequest]string{
 			{Prefix: "in/", After: "z", Reverse: true, Delimiter: "/", IncludeMetadata: true}: "",
 
@@ -272,9 +271,8 @@ func TestCursorsNameNoForeignKey(t *testing.T) {
 		request := &coord.KeysRequest{Tenant: cluster.Tenant}
 		var listed, scanned []string
 		for after := new(coord.Cursor); after != nil; {
-			sealed := s.gate.SealPageToken(cluster.Tenant, pagetoken.ForKeys(request, after))
 			page, err := c.stub.ListKeys(c.ctx, &pb.ListKeysRequest{
-				TenantId: cluster.Tenant, Prefix: "in/", PageToken: sealed,
+				TenantId: cluster.Tenant, Prefix: "in/", PageToken: pagetoken.ForKeys(request, after),
 			})
 			must.Succeed(s.t, err)
 			listed = append(listed, page.Keys...)
@@ -382,7 +380,7 @@ func TestGateRefusesOperationsWithoutACaller(t *testing.T) {
 		_, _, errs["listing"] = s.gate.Listings.Page(ctx, listing.Range{Tenant: cluster.Tenant}, 0)
 		errs["watch"] = s.gate.Watch(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant},
 			func(*pb.WatchKeysResponse) error { return context.Canceled })
-		errs["watch of tenants"] = s.gate.WatchTenants(ctx, &pb.WatchTenantsRequest{Tenants: "*"}, entry.SmallValues,
+		errs["watch of tenants"] = s.gate.WatchTenants(ctx, &pb.WatchTenantsRequest{Tenants: "*"},
 			func(entry.TenantEvent) error { return context.Canceled })
 		for name, err := range errs {
 			if !strings.Contains(fmt.Sprint(err), "no authenticated caller") {
