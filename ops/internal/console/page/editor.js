@@ -54,13 +54,13 @@ export function compareWith(key) {
 }
 
 function showConflict() {
-  // The same text is no conflict. It may be that of a save whose response was lost.
-  $('conflict').hidden = version === stored.version || stored.text === textToStore();
+  $('conflict').hidden = version === stored.version;
   if ($('conflict').hidden) return;
   $('theirs').hidden = $('legend').hidden = !stored.version;
   $('theirs').replaceChildren(differences(linesOf(stored.text ?? 'binary data'), linesOf(textToStore())));
+  const change = stored.text === textToStore() ? 'has got the same text as yours.' : 'has got another value.';
   $('conflict-cause').textContent =
-    `Since this edit began, the key ${stored.version ? 'has got another value.' : 'was deleted, or has expired.'}`;
+    `Since this edit began, the key ${stored.version ? change : 'was deleted, or has expired.'}`;
   $('overwrite').textContent = stored.version ? 'Replace it with mine' : 'Create it again';
 }
 

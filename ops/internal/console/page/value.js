@@ -202,11 +202,11 @@ async function save(key, text, expiry, version) {
     return;
   }
 
-  // A new key that exists already is somebody else's, unless an earlier attempt may have created it.
-  const path = api(asked.tenant, 'keys/', { key }), mayBeOwn = !asked.isNew || path === doubted;
+  // Even an equal text is somebody else's, unless an earlier attempt may have stored it.
+  const path = api(asked.tenant, 'keys/', { key }), mayBeOwn = path === doubted;
   if (isInDoubt(error)) doubted = path;
-  const now = isConflict(error) && mayBeOwn ? await readKey({ ...asked, key }) : { error };
-  const hasText = now.text === text;
+  const now = isConflict(error) && (mayBeOwn || !asked.isNew) ? await readKey({ ...asked, key }) : { error };
+  const hasText = mayBeOwn && now.text === text;
   if (hasText && expiry.keep_ttl) {
     finishSave(asked, key);
   } else if (hasText && asked === shown) {
@@ -214,7 +214,9 @@ async function save(key, text, expiry, version) {
   } else if (isKnown(now) && asked === shown && !asked.isNew) {
     shown = now;
     compareWith(now);
-    $('value-error').textContent = 'Nothing was saved, because the key has changed.';
+    $('value-error').textContent = mayBeOwn
+      ? 'The key has changed, so this was not saved. Your earlier attempt may have been.'
+      : 'Nothing was saved, because the key has changed.';
     now.changed();
   } else {
     fail(asked, key, error);
@@ -269,6 +271,7 @@ $('cancel').addEventListener('click', () => {
     sending.controller.abort(); // A request that still waits in the browser is then never sent.
     return;
   }
+  doubted = undefined;
   dropDraft(shown);
   if (shown.isNew) close();
   else load();

@@ -141,6 +141,15 @@ func TestChangeIsRepeatedAfterALostResponse(t *testing.T) {
 		says(t, d.ctx, "#facts", "expires in 9.0 h")
 	})
 
+	t.Run("but not somebody else's equal text", func(t *testing.T) {
+		d.edit(t, "saved", "newest")
+		d.run(t, "put", "note/saved", "newest")
+		d.press(t, "#save")
+		says(t, d.ctx, "#value-error", "Nothing was saved")
+		says(t, d.ctx, "#conflict-cause", "the same text")
+		d.press(t, "#cancel")
+	})
+
 	t.Run("a new key, which still replaces no other", func(t *testing.T) {
 		d.open(t, "note/")
 		d.press(t, "#new")
