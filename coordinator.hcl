@@ -339,8 +339,8 @@ cache {
 #   # One block may have no issuer, and gets the tokens that name no other block's.
 #   jwt {
 #     # Required claims. Default: not checked. With issuer, every key of the block is a
-#     # provider's. Its tokens need audience, and have only the rights of the subject blocks
-#     # and of the claims named below, so one of those is required.
+#     # provider's (but see jwks_url). Its tokens need audience, and have only the rights of
+#     # the subject blocks and of the claims named below, so one of those is required.
 #     issuer   = "https://login.example.com"
 #     audience = "pairdb"
 #
