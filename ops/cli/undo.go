@@ -15,6 +15,7 @@ import (
 	"github.com/pairdb/coordinator/ops/internal/backup/undo"
 	"github.com/pairdb/coordinator/ops/internal/human"
 	"github.com/pairdb/coordinator/ops/internal/remote"
+	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // undoCommand is the command "undo".
@@ -144,12 +145,27 @@ func (g *undoCommand) parse(paths []string) error {
 	return nil
 }
 
+// coordinatorsSince counts the coordinators that run since a time or longer. The count is a lower bound for those of
+// that time, so it is 0 while the metadata store cannot tell.
+func coordinatorsSince(ctx context.Context, conn *remote.Conn, since time.Time) (count int) {
+	list, _ := remote.Call(ctx, conn, conn.ListCoordinators, &pb.ListCoordinatorsRequest{})
+	for _, c := range list.GetCoordinators() {
+		if c.GetStartedAt() < since.Unix() {
+			count++
+		}
+	}
+	return count
+}
+
 func (g *undoCommand) undo(ctx context.Context, cmd *cli.Command, conn *remote.Conn) error {
 	defer saveMemory()()
 	if g.out.json {
 		lines := json.NewEncoder(g.out.stdout)
 		lines.SetEscapeHTML(false)
 		g.opts.Each = func(key *undo.Decision) error { return lines.Encode(key) }
+	}
+	if g.opts.Subject != "" {
+		g.opts.Coordinators = coordinatorsSince(ctx, conn, g.opts.End)
 	}
 	r, err := undo.Run(ctx, conn, args(cmd), g.opts, g.out)
 	if err != nil {

@@ -366,6 +366,7 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 	}
 	t.closed = live.GetClosed()
 	t.recorded = live.GetUndone()
+	t.halfUndone = live.GetClosedForUndo() != ""
 	t.interrupted = live.GetClosedForUndo() == u.id()
 	return u.checkAudit(t, from, to)
 }

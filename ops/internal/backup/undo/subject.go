@@ -105,7 +105,13 @@ func (u *job) readLogs(ctx context.Context) (err error) {
 	}
 
 	u.report.StaleLogs = s.coverage.stale()
-	if err := u.noteHoles(s.coverage.holes()...); err != nil {
+	holes := s.coverage.holes()
+	// No line names its coordinator, and an idle one writes none. So a file counts for one, and so does a run.
+	if logs := max(len(u.opts.Logs), len(s.coverage.runs)); logs < u.opts.Coordinators {
+		holes = append(holes, fmt.Sprintf("%d coordinators have run in the period, but the logs are those of %d; "+
+			"give each one's with a -log of its own, even if it is empty", u.opts.Coordinators, logs))
+	}
+	if err := u.noteHoles(holes...); err != nil {
 		return err
 	}
 	if err := s.checkSelection(); err != nil {
@@ -354,7 +360,7 @@ func (s *subjectLog) countIfUnexplained(tenant string, v *format.Version, versio
 }
 
 // checkExplained treats it as a hole if the backups hold versions without a line. Only they show that the log of a
-// coordinator is missing altogether.
+// coordinator is missing which no longer runs.
 func (u *job) checkExplained() error {
 	if u.report.Unexplained == 0 {
 		return nil

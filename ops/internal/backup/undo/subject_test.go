@@ -299,6 +299,16 @@ func TestUndo_VersionWithoutALineIsAGap(t *testing.T) {
 	}
 }
 
+func TestUndo_FewerLogsThanCoordinatorsAreAGap(t *testing.T) {
+	bad := wroteAt(40, "bad")
+	c := subjectCase{backups: []backuptest.Held{wroteAt(-5, "old"), bad}, log: []request{by("deploy", bad)}}
+	for coordinators, want := range map[int]string{1: "restore old", 2: "nothing was written: 2 coordinators"} {
+		if got, _ := c.try(t, Options{Coordinators: coordinators}); !strings.Contains(got, want) {
+			t.Errorf("with %d coordinators: got %q, want %q", coordinators, got, want)
+		}
+	}
+}
+
 func TestUndo_PeriodBeginsWithTheLineOfAPutThatWasUnderWay(t *testing.T) {
 	bad := wroteAt(40, "bad")
 	arrival := minute(40).Add(putAge)

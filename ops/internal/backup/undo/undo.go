@@ -34,6 +34,8 @@ type Options struct {
 	Logs    []string // Logs are the files with the logs of writes of all coordinators.
 	// Start and End, unless zero, narrow the period of the writes to undo, which is that between the two backups.
 	Start, End time.Time
+	// Coordinators is how many are known to have run in the period. Fewer logs than that are a hole.
+	Coordinators int
 	// AcceptHoles proceeds although the logs are incomplete. The flag and the messages call a hole a gap.
 	AcceptHoles bool
 
@@ -259,6 +261,7 @@ type tenant struct {
 
 	closed      bool // closed is set if the undo has found the tenant closed.
 	interrupted bool // interrupted is set if an earlier run of this undo has left it so.
+	halfUndone  bool // halfUndone is set if any undo has.
 	closing     bool // closing is set once this undo has asked to close it.
 }
 

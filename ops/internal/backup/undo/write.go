@@ -103,7 +103,10 @@ func (u *job) close(ctx context.Context, t *tenant) error {
 // is the error of the undo so far, and a part of the result.
 func (u *job) reopen(ctx context.Context, t *tenant, failure error) error {
 	if !t.closing && !t.interrupted {
-		if t.closed {
+		if t.halfUndone {
+			u.reporter.Printf("tenant %s stays closed, because another undo is unfinished; run that one again",
+				human.Text(t.Tenant))
+		} else if t.closed {
 			u.reporter.Printf("tenant %s was closed before the undo, and stays closed; to open it: %s",
 				human.Text(t.Tenant), openCommand(t.Tenant))
 		}

@@ -156,6 +156,7 @@ func TestUndoOfABadDeployByItsSubject(t *testing.T) {
 
 	// The remedy is two commands: the plan and the undo.
 	undo := []string{"undo", s.store, "-from", from, "-to", to, "-subject", "deploy-42"}
+	s.Expect(1, "but the logs are those of 1", append(undo, "-log", logs[0])...)
 	for _, log := range logs {
 		undo = append(undo, "-log", log)
 	}
