@@ -150,7 +150,7 @@ func (d *Document) readMember(depth int, name []byte) (err error) {
 			m.entered++
 			isWanted = true
 			hasWanted = hasWanted || m.entered < len(m.path)
-		case depth+1 < len(m.path) && m.value == nil && spellsWithDots(name, m.path[depth:]):
+		case depth+1 < len(m.path) && m.value == nil && slices.Contains(name, '.') && joins(name, m.path[depth:]):
 			m.hiddenBy = obstacle{dottedName, depth}
 		}
 	}
@@ -185,8 +185,8 @@ func (d *Document) readMember(depth int, name []byte) (err error) {
 	return nil
 }
 
-// spellsWithDots reports whether one name is several others, with dots between them.
-func spellsWithDots(name []byte, names []Name) bool {
+// joins reports whether one name is several others, with dots between them.
+func joins(name []byte, names []Name) bool {
 	for i, part := range names {
 		rest, hasDot := bytes.CutPrefix(name, []byte("."))
 		if hasDot != (i > 0) || !bytes.HasPrefix(rest, []byte(part.Text)) {

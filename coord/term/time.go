@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 	"sort"
+	"strconv"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -23,11 +24,20 @@ const lastYear = 9999
 // inUTC returns a text unchanged, unless it is a time. That becomes UTC with nine decimals, so that equal instants are
 // equal, and ":00Z" sorts before ":00.5Z".
 func inUTC(text []byte, format coord.TermFormat) []byte {
+	if format >= coord.TermFormat3 && len(text) == len(dateShape) && beginsLike(text, dateShape) {
+		return slices.Concat(text, []byte("T00:00:00.000000000Z")) // A day that does not exist keeps its place too.
+	}
 	instant, ok := parseTime(text, format)
 	if !ok {
 		return text
 	}
-	return instant.AppendFormat(nil, "2006-01-02T15:04:05.000000000Z")
+
+	// A layout with the decimals would take three times as long. The point replaces the leading 1.
+	const point = len(dateShape + "T" + clockShape)
+	utc := instant.AppendFormat(make([]byte, 0, point+len(".000000000Z")), time.RFC3339)
+	utc = strconv.AppendInt(utc[:point], int64(1e9+instant.Nanosecond()), 10)
+	utc[point] = '.'
+	return append(utc, 'Z')
 }
 
 func isTime(text []byte, format coord.TermFormat) bool {
