@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
 )
 
 const (
@@ -90,11 +91,16 @@ func (s jsonSource) some(of subject, level int) condition {
 	}
 }
 
+var nullPattern = regexp.MustCompile(`(^|[[,])null`)
+
 func (s jsonSource) comparison(of subject, field, operator string) condition {
 	if field == timeField && sqlTextTests[operator] != "" {
 		operator = ">="
 	}
 	operand := s.operand(field, operator)
+	for term.IsArray(field) && nullPattern.MatchString(operand) { // Null beside [] is refused.
+		operand = s.operand(field, operator)
+	}
 	return condition{
 		fmt.Sprintf(`[%q,%q,%s,"nullable"]`, field, operator, operand), sqlCondition(of.sql, field, operator, operand),
 	}

@@ -29,7 +29,8 @@ const (
 		"e\u0301" "\uffff" "😀" "\ud83d\ude00" "É" "AB" "bab" "Maße" "MASSE" "ss"`
 	jsonTimes = `"2026-05-01T12:00:00Z" "2026-05-01T14:00:00+02:00" "2026-05-01T12:00:00.000Z" "2026-05-01T12:00:00.5Z"
 		"2026-05-01T12:00:01Z" "2026-04-30T23:30:00-13:00" "2026-05-02T00:15:00+12:45" "1969-12-31T23:59:59.999999Z"
-		"2026-05-01\u002012:00:00Z" "2026-05-01\u002023:00:00.5+11" "2026-05-01T09:30:01-0230"`
+		"2026-05-01\u002012:00:00Z" "2026-05-01\u002023:00:00.5+11" "2026-05-01T09:30:01-0230"
+		"2026-05-01" "2026-05-02" "2026-05-01\u002012:00:00" "2026-05-01T12:00" "2026-05-01T14:00+02:00"`
 	jsonContainers = `{} [] [1] {"a":1} ["a",null]`
 )
 
@@ -113,6 +114,17 @@ func (s jsonSource) document() string {
 	return "{" + strings.Join(members, ", ") + "}"
 }
 
+// comparableDocument is like document, but an aggregate can compare all of its fields.
+func (s jsonSource) comparableDocument() string {
+	for {
+		document := s.document()
+		var d term.Document
+		if !d.Read([]byte(document), wholeDocument.fields) || d.MisfitIn(wholeDocument.fields) == nil {
+			return document
+		}
+	}
+}
+
 // jsonQuery is one query in both languages.
 type jsonQuery struct {
 	request coord.QueryRequest
@@ -190,6 +202,7 @@ func askPostgres(t *testing.T, writes [][2]string, queries []jsonQuery) (answers
 	conn := must.Value(pgx.Connect(ctx, postgrestest.Start(t).Database(t)))(t)
 	defer conn.Close(ctx)
 	must.Value(conn.Exec(ctx, "SET jit = off"))(t) // Compiling a query would take longer than running it.
+	must.Value(conn.Exec(ctx, "SET TIME ZONE 'UTC'"))(t)
 	must.Value(conn.Exec(ctx, jsonbSchema))(t)
 
 	const put = "INSERT INTO documents VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET body = excluded.body"
@@ -210,10 +223,10 @@ var indexes = [][]string{
 }
 
 // writes returns pairs of keys and documents. Some overwrite others.
-func (s jsonSource) writes() [][2]string {
+func (s jsonSource) writes(document func(jsonSource) string) [][2]string {
 	writes := make([][2]string, 400)
 	for i := range writes {
-		writes[i] = [2]string{fmt.Sprint("doc/", s.IntN(len(writes))), s.document()}
+		writes[i] = [2]string{fmt.Sprint("doc/", s.IntN(len(writes))), document(s)}
 	}
 	return writes
 }
@@ -234,21 +247,13 @@ func store(c *cluster.Cluster, writes [][2]string) {
 func TestQueriesAgreeWithPostgres(t *testing.T) {
 	t.Parallel()
 	source := jsonSource{rand.New(rand.NewPCG(1, 0))}
-	writes := source.writes()
+	writes := source.writes(jsonSource.document)
 	queries := make([]jsonQuery, 600)
 	for i := range queries {
 		queries[i] = source.query(indexes[i%len(indexes)])
 	}
 
-	groupings := [][]string{{timeField}, {"a"}, {"inner.a", timeField}, {"tags[]"}, {"items[].sku", timeField}}
-	groupings = append(groupings, []string{"word[nocase]"})
-	counts := make([]jsonQuery, len(queries)/2)
-	for i := range counts {
-		counts[i] = grouped(queries[i], groupings[i%len(groupings)])
-	}
-
-	answers := askPostgres(t, writes, slices.Concat(queries, counts))
-	answers, groups := answers[:len(queries)], answers[len(queries):]
+	answers := askPostgres(t, writes, queries)
 	telling := slices.DeleteFunc(slices.Clone(answers), func(keys []string) bool { return len(keys) < 2 })
 	if len(telling) < len(queries)/2 {
 		t.Errorf("only %d of %d queries find several keys, want half of them", len(telling), len(queries))
@@ -266,6 +271,23 @@ func TestQueriesAgreeWithPostgres(t *testing.T) {
 				expectOffset(c, q, 1+source.IntN(len(answers[i])+2), answers[i])
 			}
 		}
+	})
+}
+
+func TestGroupsAgreeWithPostgres(t *testing.T) {
+	t.Parallel()
+	source := jsonSource{rand.New(rand.NewPCG(5, 0))}
+	writes := source.writes(jsonSource.comparableDocument)
+	groupings := [][]string{{timeField}, {"a"}, {"inner.a", timeField}, {"tags[]"}, {"items[].sku", timeField}}
+	groupings = append(groupings, []string{"word[nocase]"})
+	counts := make([]jsonQuery, 300)
+	for i := range counts {
+		counts[i] = grouped(source.query(indexes[i%len(indexes)]), groupings[i%len(groupings)])
+	}
+	groups := askPostgres(t, writes, counts)
+
+	cluster.Run(t, cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
+		store(c, writes)
 		compared := 0
 		for i, q := range counts {
 			compared += expectGroups(c, q, groups[i])

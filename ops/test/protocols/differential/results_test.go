@@ -33,11 +33,12 @@ func (s jsonSource) sorted() jsonQuery {
 
 // compareWithPostgres passes each of some queries to a check, with the rows that Postgres has returned.
 func compareWithPostgres(
-	t *testing.T, seed uint64, next func(jsonSource) jsonQuery, check func(*cluster.Cluster, jsonQuery, []string),
+	t *testing.T, seed uint64, document func(jsonSource) string, next func(jsonSource) jsonQuery,
+	check func(*cluster.Cluster, jsonQuery, []string),
 ) {
 	t.Parallel()
 	source := jsonSource{rand.New(rand.NewPCG(seed, 0))}
-	writes := source.writes()
+	writes := source.writes(document)
 	queries := make([]jsonQuery, 300)
 	for i := range queries {
 		queries[i] = next(source)
@@ -57,7 +58,8 @@ func compareWithPostgres(
 }
 
 func TestSortsAndTotalsAgreeWithPostgres(t *testing.T) {
-	compareWithPostgres(t, 3, jsonSource.sorted, func(c *cluster.Cluster, q jsonQuery, want []string) {
+	document := jsonSource.document
+	compareWithPostgres(t, 3, document, jsonSource.sorted, func(c *cluster.Cluster, q jsonQuery, want []string) {
 		expectAnswer(c, q, want)
 
 		q.request.Offset = c.Rand.IntN(len(want) + 2)
@@ -113,7 +115,8 @@ func exactly(c *cluster.Cluster, rows []string) (text string) {
 }
 
 func TestAggregatesAgreeWithPostgres(t *testing.T) {
-	compareWithPostgres(t, 4, jsonSource.aggregate, func(c *cluster.Cluster, q jsonQuery, want []string) {
+	document := jsonSource.comparableDocument
+	compareWithPostgres(t, 4, document, jsonSource.aggregate, func(c *cluster.Cluster, q jsonQuery, want []string) {
 		page, err := c.Query(q.request)
 		c.Must(err)
 		var got []string
