@@ -380,7 +380,7 @@ func TestGateRefusesOperationsWithoutACaller(t *testing.T) {
 		_, _, errs["listing"] = s.gate.Listings.Page(ctx, listing.Range{Tenant: cluster.Tenant}, 0)
 		errs["watch"] = s.gate.Watch(ctx, &pb.WatchKeysRequest{TenantId: cluster.Tenant},
 			func(*pb.WatchKeysResponse) error { return context.Canceled })
-		errs["watch of tenants"] = s.gate.WatchTenants(ctx, &pb.WatchTenantsRequest{Tenants: "*"},
+		errs["watch of tenants"] = s.gate.WatchTenants(ctx, &pb.WatchTenantsRequest{Tenants: "*"}, entry.SmallValues,
 			func(entry.TenantEvent) error { return context.Canceled })
 		for name, err := range errs {
 			if !strings.Contains(fmt.Sprint(err), "no authenticated caller") {
