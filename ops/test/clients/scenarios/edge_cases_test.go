@@ -110,7 +110,10 @@ var edgeCases = []edgeCase{
 
 	// Times
 	{"a zone moves a time", times, "find", `{"where":[["n","=","2026-05-01T09:00:00+09:00"]]}`, fiveKeys, nil},
-	{"a time without a zone is UTC", times, "find", `{"where":[["n","=","2026-05-01T00:00:00"]]}`, fiveKeys, nil},
+	{
+		"a time without a zone is UTC", times, "find", `{"where":[["n","=","2026-05-01T00:00:00"]]}`, fiveKeys,
+		[]difference{{"python", refused, "Python means local time by a datetime without a zone"}},
+	},
 	{"a date is its midnight", times, "find", `{"where":[["n","<=","2026-05-01"]]}`, fiveKeys, nil},
 	{"a microsecond counts", times, "find", `{"where":[["n","=","2026-05-01T00:00:00.000001+00:00"]]}`, "d/6", nil},
 	{"only later times go", times, "delete_where", `{"where":[["n",">","2026-05-01"]]}`, "-d/6", nil},

@@ -62,8 +62,9 @@ func playEdgeCases(t *testing.T, s *session, name string, call edgeInterface) {
 }
 
 func (c edgeCase) outcomeThrough(name string) string {
+	language, _, _ := strings.Cut(name, " ")
 	for _, d := range c.differs {
-		if slices.Contains(strings.Fields(d.interfaces), name) {
+		if slices.Contains(strings.Fields(d.interfaces), language) {
 			return d.outcome
 		}
 	}
