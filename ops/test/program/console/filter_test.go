@@ -264,7 +264,7 @@ func TestFilterBar(t *testing.T) {
 			"value for status is miss": {{"status", "=", " "}},
 			"do not match":             {{"status", "=", `"open`}},
 			"is malformed":             {{"a..b", "=", "1"}},
-			"time without a zone":      {{"opened", ">", "2026-05-01T12:00"}},
+			"does not exist":           {{"opened", ">", "2026-02-30T12:00"}},
 			"type a time as":           {{"opened", ">", "2026-05-01 12:00:00 UTC"}},
 			"type a number as":         {{"priority", ">", ".5"}},
 			"twice":                    {open, {"status", "=", "closed"}},
