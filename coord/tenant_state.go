@@ -12,8 +12,11 @@ type TenantState struct {
 	// Closed refuses the requests of clients with ErrTenantClosed (see guard.Open).
 	Closed bool `json:"closed,omitempty"`
 	// ClosedForUndo names the undo that is the reason for Closed, or is empty. A repetition of it opens the tenant.
-	ClosedForUndo string       `json:"closed_for_undo,omitempty"`
-	Restore       RestoreState `json:"restore,omitzero"`
+	ClosedForUndo string `json:"closed_for_undo,omitempty"`
+	// BegunUndo names the last undo that has passed its check since the tenant was closed, and so may have written some
+	// of its keys. It is empty before ClusterVersion9.
+	BegunUndo string       `json:"begun_undo,omitempty"`
+	Restore   RestoreState `json:"restore,omitzero"`
 	// Undone has the periods of the latest undos. Unused elements are zero.
 	Undone UndonePeriods `json:"undone,omitzero"`
 }
@@ -86,6 +89,8 @@ type StateChange struct {
 	Restore *RestoreState
 	// Undone is added to the periods. The engine sets its field Until.
 	Undone *UndonePeriod
+	// BegunUndo, unless empty, is kept while the tenant stays closed.
+	BegunUndo string
 }
 
 // Apply returns the changed state.
@@ -97,13 +102,16 @@ func (c StateChange) Apply(s TenantState, now time.Time) TenantState {
 		s.Closed = *c.Closed
 		s.Restore.Reopens = false // Whoever has closed the tenant last decides when it opens.
 	}
+	s.BegunUndo = cmp.Or(c.BegunUndo, s.BegunUndo)
 	if !s.Closed {
 		s.ClosedForUndo = ""
+		s.BegunUndo = ""
 		s.Restore.Restoring = "" // Whoever opens a tenant accepts its keys as they are.
 	}
 	if c.Restore != nil {
 		s.Restore = *c.Restore
 		s.ClosedForUndo = ""
+		s.BegunUndo = ""
 	}
 	if c.Undone != nil {
 		s.Undone.add(*c.Undone, now)

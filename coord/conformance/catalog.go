@@ -124,7 +124,7 @@ func tenantRecordsOnlyAdvance(c *replicaCase) {
 		PartitionBy: ring.ByTag, Frozen: true, Audit: true,
 		State: coord.TenantState{
 			Closed: true, Restore: coord.RestoreState{Origin: "o", Restored: "b1", Reopens: true, Moment: 1, Newest: 2},
-			Undone: coord.UndonePeriods{1: {From: 1, To: 2, Until: 3}}, ClosedForUndo: "u1",
+			Undone: coord.UndonePeriods{1: {From: 1, To: 2, Until: 3}}, ClosedForUndo: "u1", BegunUndo: "u2",
 		},
 	}
 	want := []coord.TenantRecord{

@@ -6905,6 +6905,7 @@ type GetTenantResponse struct {
 	Restore           *RestoreState          `protobuf:"bytes,14,opt,name=restore,proto3" json:"restore,omitempty"`                                    // absent unless a restore has written to the tenant
 	ClosedForUndo     string                 `protobuf:"bytes,15,opt,name=closed_for_undo,json=closedForUndo,proto3" json:"closed_for_undo,omitempty"` // the id of the undo that has closed the tenant, and will open it, or empty
 	Undone            []*UndonePeriod        `protobuf:"bytes,16,rep,name=undone,proto3" json:"undone,omitempty"`                                      // those that are still remembered; at most 4
+	BegunUndo         string                 `protobuf:"bytes,17,opt,name=begun_undo,json=begunUndo,proto3" json:"begun_undo,omitempty"`               // the id of the last undo that has begun to write since the tenant was closed, or empty
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7049,6 +7050,13 @@ func (x *GetTenantResponse) GetUndone() []*UndonePeriod {
 		return x.Undone
 	}
 	return nil
+}
+
+func (x *GetTenantResponse) GetBegunUndo() string {
+	if x != nil {
+		return x.BegunUndo
+	}
+	return ""
 }
 
 type ListHotKeysRequest struct {
@@ -8089,10 +8097,11 @@ type SetTenantRequest struct {
 	// A closed tenant refuses requests for its keys and leases, unless their token has the role admin. The call returns
 	// once no refused caller's write can succeed any more.
 	Closed        *bool         `protobuf:"varint,4,opt,name=closed,proto3,oneof" json:"closed,omitempty"`
-	Restore       *RestoreState `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`                // replaces the whole state
-	Undone        *UndonePeriod `protobuf:"bytes,6,opt,name=undone,proto3" json:"undone,omitempty"`                  // an undo adds it; it is remembered for as long as an idempotency record
-	Keyspace      string        `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`              // that of GetTenant, so that a later tenant with the same id does not change; empty: any
-	ForUndo       string        `protobuf:"bytes,8,opt,name=for_undo,json=forUndo,proto3" json:"for_undo,omitempty"` // with closed: the id of an undo, which leaves the tenant closed if it is so for another reason
+	Restore       *RestoreState `protobuf:"bytes,5,opt,name=restore,proto3" json:"restore,omitempty"`                      // replaces the whole state
+	Undone        *UndonePeriod `protobuf:"bytes,6,opt,name=undone,proto3" json:"undone,omitempty"`                        // an undo adds it; it is remembered for as long as an idempotency record
+	Keyspace      string        `protobuf:"bytes,7,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                    // that of GetTenant, so that a later tenant with the same id does not change; empty: any
+	ForUndo       string        `protobuf:"bytes,8,opt,name=for_undo,json=forUndo,proto3" json:"for_undo,omitempty"`       // with closed: the id of an undo, which leaves the tenant closed if it is so for another reason
+	BegunUndo     string        `protobuf:"bytes,9,opt,name=begun_undo,json=begunUndo,proto3" json:"begun_undo,omitempty"` // the id of an undo that is about to write key by key; kept while the tenant stays closed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8179,6 +8188,13 @@ func (x *SetTenantRequest) GetKeyspace() string {
 func (x *SetTenantRequest) GetForUndo() string {
 	if x != nil {
 		return x.ForUndo
+	}
+	return ""
+}
+
+func (x *SetTenantRequest) GetBegunUndo() string {
+	if x != nil {
+		return x.BegunUndo
 	}
 	return ""
 }
@@ -14131,7 +14147,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"updated_at\x18\x06 \x01(\x03R\tupdatedAt\x12#\n" +
 	"\rerror_message\x18\a \x01(\tR\ferrorMessage\"/\n" +
 	"\x10GetTenantRequest\x12\x1b\n" +
-	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\x8b\x05\n" +
+	"\ttenant_id\x18\x01 \x01(\tR\btenantId\"\xaa\x05\n" +
 	"\x11GetTenantResponse\x12\x18\n" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x12-\n" +
@@ -14151,7 +14167,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x06closed\x18\r \x01(\bR\x06closed\x12=\n" +
 	"\arestore\x18\x0e \x01(\v2#.pairdb.coordinator.v1.RestoreStateR\arestore\x12&\n" +
 	"\x0fclosed_for_undo\x18\x0f \x01(\tR\rclosedForUndo\x12;\n" +
-	"\x06undone\x18\x10 \x03(\v2#.pairdb.coordinator.v1.UndonePeriodR\x06undoneB\x0f\n" +
+	"\x06undone\x18\x10 \x03(\v2#.pairdb.coordinator.v1.UndonePeriodR\x06undone\x12\x1d\n" +
+	"\n" +
+	"begun_undo\x18\x11 \x01(\tR\tbegunUndoB\x0f\n" +
 	"\r_stored_bytesB\t\n" +
 	"\a_limits\"I\n" +
 	"\x12ListHotKeysRequest\x12\x1b\n" +
@@ -14228,7 +14246,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\asuccess\x18\x01 \x01(\bR\asuccess\x12\x1b\n" +
 	"\ttenant_id\x18\x02 \x01(\tR\btenantId\x125\n" +
 	"\x03set\x18\x03 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\x03set\x12>\n" +
-	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"\xd7\x02\n" +
+	"\bin_force\x18\x04 \x01(\v2#.pairdb.coordinator.v1.TenantLimitsR\ainForce\"\xf6\x02\n" +
 	"\x10SetTenantRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12\x1b\n" +
 	"\x06frozen\x18\x02 \x01(\bH\x00R\x06frozen\x88\x01\x01\x12\x19\n" +
@@ -14237,7 +14255,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\arestore\x18\x05 \x01(\v2#.pairdb.coordinator.v1.RestoreStateR\arestore\x12;\n" +
 	"\x06undone\x18\x06 \x01(\v2#.pairdb.coordinator.v1.UndonePeriodR\x06undone\x12\x1a\n" +
 	"\bkeyspace\x18\a \x01(\tR\bkeyspace\x12\x19\n" +
-	"\bfor_undo\x18\b \x01(\tR\aforUndoB\t\n" +
+	"\bfor_undo\x18\b \x01(\tR\aforUndo\x12\x1d\n" +
+	"\n" +
+	"begun_undo\x18\t \x01(\tR\tbegunUndoB\t\n" +
 	"\a_frozenB\b\n" +
 	"\x06_auditB\t\n" +
 	"\a_closed\"\xd5\x01\n" +

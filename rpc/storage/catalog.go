@@ -26,6 +26,7 @@ func tenantMessage(r coord.TenantRecord) *storagepb.TenantRecord {
 		Frozen: r.Frozen, Audit: r.Audit,
 		Closed: r.State.Closed, Restore: restoreMessage(r.State.Restore), Undone: undoneMessages(r.State.Undone),
 		ClosedForUndo:       r.State.ClosedForUndo,
+		BegunUndo:           r.State.BegunUndo,
 		OperationsPerSecond: r.Limits.OperationsPerSecond, BytesPerSecond: r.Limits.BytesPerSecond,
 		Concurrency: r.Limits.Concurrency, StoredBytes: r.Limits.StoredBytes,
 	}
@@ -37,7 +38,7 @@ func readTenant(m *storagepb.TenantRecord) coord.TenantRecord {
 		ReplicationFactor: int(m.ReplicationFactor), PartitionBy: ring.PartitionRule(m.PartitionBy),
 		Frozen: m.Frozen, Audit: m.Audit,
 		State: coord.TenantState{
-			Closed: m.Closed, ClosedForUndo: strings.Clone(m.ClosedForUndo),
+			Closed: m.Closed, ClosedForUndo: strings.Clone(m.ClosedForUndo), BegunUndo: strings.Clone(m.BegunUndo),
 			Restore: readRestore(m.Restore), Undone: readUndone(m.Undone),
 		},
 		Since: m.Since, CreatedAt: m.CreatedAt, UpdatedAt: m.UpdatedAt,

@@ -15,6 +15,9 @@ func (t *Tenants) SetTenant(ctx context.Context, id string, change coord.Setting
 		until := t.clock.Wall().Add(t.options.IdempotencyTTL)
 		change.Undone = &coord.UndonePeriod{From: p.From, To: p.To, Until: until.UnixNano()}
 	}
+	if t.view.Load().Topology.ClusterVersion() < coord.ClusterVersion9 {
+		change.BegunUndo = "" // A node of the previous release would drop it, and so differ from the store.
+	}
 
 	tenant, err := t.catalog.SetTenant(ctx, id, change)
 	stopsWrites := isSet(change.Frozen) || isSet(change.Closed)

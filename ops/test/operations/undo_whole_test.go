@@ -174,6 +174,19 @@ func TestBackup_LargeUndoThatWasKilledBeforeItsCheckTakesNoEqualBalanceForUndone
 	})
 }
 
+// The first run records its period while the tenant is open, and a conflict withholds its transaction.
+func TestBackup_UndoOfATenantThatWasClosedLaterTakesNoEqualBalanceForUndone(t *testing.T) {
+	withTransfer(t, func(s *chainSite, opts undo.Options) {
+		_, err := s.tryUndo(opts, beforeWriting{call: func() { s.write("shop", "a", "100") }})
+		s.Must(err)
+		_, err = s.conn.SetTenant(s.Context(), &pb.SetTenantRequest{TenantId: "shop", Closed: new(true)})
+		s.Must(err)
+
+		s.expect("counts", s.runUndo(opts).Counts, "map[conflict:1 restore:1]")
+		s.expectStored("b", "110")
+	})
+}
+
 // undoCalls passes each call of UndoChanges that writes to a function.
 type undoCalls struct {
 	pb.CoordinatorServiceClient

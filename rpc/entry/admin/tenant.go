@@ -93,6 +93,7 @@ func tenantMessage(t coord.Tenant) *pb.GetTenantResponse {
 		Closed:            t.Closed,
 		Restore:           restoreMessage(t.Restore),
 		ClosedForUndo:     t.ClosedForUndo,
+		BegunUndo:         t.BegunUndo,
 		Undone:            undoneMessages(&t.Undone),
 		CreatedAt:         t.CreatedAt.Unix(),
 		UpdatedAt:         t.UpdatedAt.Unix(),
@@ -226,6 +227,7 @@ func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
 	change := coord.SettingsChange{Frozen: req.Frozen, Audit: req.Audit}
 	change.Closed = req.Closed
 	change.ForUndo = req.ForUndo
+	change.BegunUndo = req.BegunUndo
 	if req.Restore != nil {
 		state, err := readRestore(req.Restore)
 		if err != nil {
@@ -244,6 +246,9 @@ func settingsChange(req *pb.SetTenantRequest) (coord.SettingsChange, error) {
 		return change, check.Invalid("for_undo is set, want it only with closed")
 	}
 	if err := check.Text("for_undo", req.ForUndo, 0, coord.MaxIDBytes); err != nil {
+		return change, err
+	}
+	if err := check.Text("begun_undo", req.BegunUndo, 0, coord.MaxIDBytes); err != nil {
 		return change, err
 	}
 	if change == (coord.SettingsChange{}) {

@@ -4161,6 +4161,7 @@ type TenantRecord struct {
 	Restore             *RestoreState          `protobuf:"bytes,16,opt,name=restore,proto3" json:"restore,omitempty"`
 	Undone              []*UndonePeriod        `protobuf:"bytes,17,rep,name=undone,proto3" json:"undone,omitempty"` // none, or as many as a record has
 	ClosedForUndo       string                 `protobuf:"bytes,18,opt,name=closed_for_undo,json=closedForUndo,proto3" json:"closed_for_undo,omitempty"`
+	BegunUndo           string                 `protobuf:"bytes,19,opt,name=begun_undo,json=begunUndo,proto3" json:"begun_undo,omitempty"` // from cluster version 9
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -4317,6 +4318,13 @@ func (x *TenantRecord) GetUndone() []*UndonePeriod {
 func (x *TenantRecord) GetClosedForUndo() string {
 	if x != nil {
 		return x.ClosedForUndo
+	}
+	return ""
+}
+
+func (x *TenantRecord) GetBegunUndo() string {
+	if x != nil {
+		return x.BegunUndo
 	}
 	return ""
 }
@@ -6823,7 +6831,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x12\n" +
-	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\x83\x05\n" +
+	"\x04ring\x18\x04 \x01(\x06R\x04ring\"\xa2\x05\n" +
 	"\fTenantRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
 	"\n" +
@@ -6847,7 +6855,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x06closed\x18\x0f \x01(\bR\x06closed\x129\n" +
 	"\arestore\x18\x10 \x01(\v2\x1f.pairdb.storage.v1.RestoreStateR\arestore\x127\n" +
 	"\x06undone\x18\x11 \x03(\v2\x1f.pairdb.storage.v1.UndonePeriodR\x06undone\x12&\n" +
-	"\x0fclosed_for_undo\x18\x12 \x01(\tR\rclosedForUndo\"\xd5\x01\n" +
+	"\x0fclosed_for_undo\x18\x12 \x01(\tR\rclosedForUndo\x12\x1d\n" +
+	"\n" +
+	"begun_undo\x18\x13 \x01(\tR\tbegunUndo\"\xd5\x01\n" +
 	"\fRestoreState\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\tR\x06origin\x12)\n" +
 	"\x10records_keyspace\x18\x02 \x01(\tR\x0frecordsKeyspace\x12\x1a\n" +

@@ -365,7 +365,7 @@ func (u *job) checkTenant(ctx context.Context, t *tenant, paths []string) error 
 		return errors.New("the two backups disagree about the tenant's partition rule")
 	}
 	t.closed = live.GetClosed()
-	t.recorded = live.GetUndone()
+	t.begun = live.GetBegunUndo() == u.id()
 	t.halfUndone = live.GetClosedForUndo() != ""
 	t.interrupted = live.GetClosedForUndo() == u.id()
 	return u.checkAudit(t, from, to)

@@ -75,10 +75,14 @@ func (t *tenant) noteUndone(version coord.ChangeID) {
 // recordPeriod makes the retries of the period's requests fail. It precedes the first write, so that no retry is
 // acknowledged whose write is gone, even if the undo is interrupted.
 func (u *job) recordPeriod(ctx context.Context, t *tenant) error {
-	_, err := remote.Call(ctx, u.conn, u.conn.SetTenant, &pb.SetTenantRequest{
+	req := &pb.SetTenantRequest{
 		TenantId: t.Tenant, Keyspace: t.keyspace, Undone: &pb.UndonePeriod{From: t.undone.From, To: t.undone.To},
-	})
-	if err != nil {
+	}
+	// A check beside clients shows a later run nothing: they may give a key its earlier content afterwards.
+	if t.drained {
+		req.BegunUndo = u.id()
+	}
+	if _, err := remote.Call(ctx, u.conn, u.conn.SetTenant, req); err != nil {
 		return fmt.Errorf("record the period of the undo: %w; nothing was written", err)
 	}
 	return nil

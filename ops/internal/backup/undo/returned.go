@@ -1,11 +1,9 @@
 package undo
 
 import (
-	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/ops/internal/backup/merge"
-	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
 // A key has returned if it has its earlier content, but not from this undo. That can be chance: a later transfer has
@@ -48,12 +46,4 @@ func (t *tenant) markReturned(d *difference) {
 		d.Action = ActionConflict
 		d.Reason += returnedByChance
 	}
-}
-
-// wasBegun reports whether an earlier run may have written some of a tenant's keys, and no client since. That run has
-// recorded its period only after its check.
-func (t *tenant) wasBegun() bool {
-	return t.closed && slices.ContainsFunc(t.recorded, func(p *pb.UndonePeriod) bool {
-		return p.GetFrom() <= t.undone.From && t.undone.To <= p.GetTo()
-	})
 }

@@ -256,13 +256,14 @@ type tenant struct {
 	selected   int64 // selected counts the keys in those differences.
 	bytes      int   // bytes is the size of their changes in a request.
 	undone     coord.UndonePeriod
-	recorded   []*pb.UndonePeriod // recorded has the periods of earlier undos.
 	returned   map[keyDigest]bool // returned has the keys that conflict although they have their earlier content.
 
 	closed      bool // closed is set if the undo has found the tenant closed.
 	interrupted bool // interrupted is set if an earlier run of this undo has left it so.
 	halfUndone  bool // halfUndone is set if any undo has.
 	closing     bool // closing is set once this undo has asked to close it.
+	drained     bool // drained is set once this undo knows that no client's write can succeed any more.
+	begun       bool // begun is set if an earlier run may have written some of the keys, and no client since.
 }
 
 // Run takes back the selected changes in the live tenants. It replaces only what the second backup holds, so it
@@ -343,14 +344,13 @@ func (u *job) check(ctx context.Context, t *tenant) (_ *conflictSet, proceed boo
 func (u *job) askAll(ctx context.Context, t *tenant, decided *scratch[[]difference]) error {
 	t.returned = nil
 	returned := map[keyDigest]bool{}
-	begun := t.wasBegun()
 	writes := false
 	err := u.sendAll(ctx, t, "checking", u.decideAll, func(batch []difference) error {
 		now := u.now.Add(time.Since(u.began))
 		for i := range batch {
 			d := &batch[i]
 			writes = writes || d.Action == ActionRestore || d.Action == ActionDelete
-			if !begun && d.hasReturned(now) {
+			if !t.begun && d.hasReturned(now) {
 				returned[digestOf(d.Change.Key, "")] = true
 			} else {
 				d.dropContent()

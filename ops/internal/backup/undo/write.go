@@ -25,7 +25,7 @@ func (u *job) undo(ctx context.Context, t *tenant) error {
 	}
 
 	// A transaction would take the keys that an earlier run has written for conflicts.
-	if t.selected <= coord.MaxTransactionKeys && t.bytes <= coord.MaxChangedBytes && !t.wasBegun() {
+	if t.selected <= coord.MaxTransactionKeys && t.bytes <= coord.MaxChangedBytes && !t.begun {
 		err := u.checkAndApply(ctx, t, u.decideTogether)
 		if !errors.Is(err, errTooLarge) {
 			return u.reopen(ctx, t, err)
@@ -96,6 +96,7 @@ func (u *job) close(ctx context.Context, t *tenant) error {
 	if _, err := remote.Call(ctx, u.conn, u.conn.SetTenant, req); err != nil {
 		return fmt.Errorf("close the tenant: %w; nothing was written", err)
 	}
+	t.drained = true
 	return nil
 }
 
