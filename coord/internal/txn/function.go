@@ -263,6 +263,12 @@ func (d *decision) run(o *outcome) {
 		changes[tx.marker] = receipt.Set(bytes.Clone(tx.Fingerprint[:]))
 	}
 
+	if size := sizeOf(changes); size > coord.MaxCommitBytes {
+		o.err = fmt.Errorf("%w: its keys, values and response have %d bytes, want at most %d",
+			coord.ErrTransactionLimit, size, coord.MaxCommitBytes)
+		return
+	}
+
 	// Unless the batch commits in one round, only an unlock applies a change. So each changed key must be writable.
 	for name := range changes {
 		// A key that only other members use must become this member's too. k is nil until the batch indexes the key.

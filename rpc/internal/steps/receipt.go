@@ -24,7 +24,7 @@ func (p *Program) makeIdempotent(req *pb.TransactRequest) error {
 	if p.IdempotencyKey == "" || !p.MayWrite() {
 		return nil
 	}
-	p.responseBytes = coord.MaxReceiptBytes
+	p.responseBytes = ReceiptBytes
 	p.valueBytes = RememberedBytes
 	content := &pb.TransactRequest{Compare: req.Compare, Then: req.Then, Otherwise: req.Otherwise}
 	return Remember[pb.TransactResponse](&p.Transaction, content)

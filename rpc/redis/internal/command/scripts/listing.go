@@ -26,7 +26,7 @@ const (
 
 // scanMatches is how many matching keys a SCAN inside a script collects, if there are enough. The number is large
 // because each SCAN restarts the script, but small enough for the keys to fit into the script's transaction.
-const scanMatches = coord.MaxTransactionKeys / 4
+const scanMatches = coord.MaxTransactionKeys / 10
 
 var (
 	// errUnlisted stops a script at a KEYS or SCAN command whose result has not been fetched yet.
