@@ -12,11 +12,14 @@ const (
 	ReserveForDeletion
 	// ReserveForRead lets a full disk accept an existing version that a quorum must hold before the key can be read.
 	ReserveForRead
+	// ReserveToFree lets even a disk whose reserve is nearly used up accept an unlock, and each step of a request that
+	// only deletes. It needs ClusterVersion9.
+	ReserveToFree
 )
 
 // Adds reports whether a mutation of found stores new data, which full storage nodes reject. Removing members from a
 // collection adds no data. An unlock adds none either, because the transaction's record already holds the change.
 func (m *Mutation) Adds(found *State) bool {
-	shrinks := m.Type != TypeString && m.Type == found.Type && len(m.Value) < len(found.Value)
+	shrinks := m.Type != TypeString && m.Type == found.Type && len(m.Value) < found.Len()
 	return m.Kind == MutationSet && !shrinks && !m.Unlock && !m.Auxiliary
 }

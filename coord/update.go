@@ -5,7 +5,7 @@ import "time"
 // State is the value of a key that an UpdateFunc finds.
 type State struct {
 	Exists  bool   // Exists is set if the key has a value that has not expired.
-	Value   []byte // Value is nil if absent or not fetched (see UpdateRequest.NeedsValue).
+	Value   []byte // Value is nil if absent or not fetched (see UpdateRequest.NeedsValue and ReadView.Head).
 	Type    ValueType
 	Expires int64    // Expires is in nanoseconds since 1970. 0 means no expiry.
 	Change  ChangeID // Change identifies the key's last change, even if the key is deleted or expired.
@@ -13,6 +13,10 @@ type State struct {
 	// changes of earlier requests that share the round.
 	Base  Ballot
 	Clock Clock
+	// Unfetched is the size of the value that ReadView.Head has left out, or 0.
+	Unfetched int
+	// Ballot is that of the Paxos round in which an UpdateFunc runs.
+	Ballot Ballot
 	// History is that of the version, or nil. Only an UpdateFunc gets it, unless an earlier one has changed the key.
 	History *History
 	// EndedAhead is the result of Head.EndedAhead for an absent key. Only transactions use it.
@@ -26,7 +30,10 @@ type State struct {
 	Priority Priority
 }
 
-// Next returns what a multi-key round with a ballot gives the key, if it commits a Mutation with a Part.
+// Len returns the size of the value, even if ReadView.Head has left it out.
+func (s *State) Len() int { return max(len(s.Value), s.Unfetched) }
+
+// Next returns what a transaction gives the key, if it commits a Mutation with a Part under a ballot.
 func (s *State) Next(ballot Ballot, part uint32) (ChangeID, Clock) {
 	return ChangeID{ballot.Timestamp, ballot.Writer.hash(), part}, s.Clock.After(ballot)
 }
@@ -78,7 +85,13 @@ type Mutation struct {
 	Unlock bool
 	// Auxiliary marks a transaction record that holds no new data, and so may be stored on full disks.
 	Auxiliary bool
-	// Part becomes the ChangeID.Part of a change that commits in a multi-key round.
+	// Frees marks a step of a deletion, which gets ReserveToFree.
+	Frees bool
+	// Name, unless zero, takes the place of the ballot in the ChangeID and the clock of an unlock's change. So a
+	// transaction knows its versions before it commits, whoever unlocks. No other change of the key may have this name,
+	// and the request's Above must be at least its timestamp.
+	Name Ballot
+	// Part becomes the ChangeID.Part of a change that has a Name, or commits in a multi-key round.
 	Part uint32
 }
 
@@ -112,6 +125,8 @@ type UpdateRequest struct {
 	NeedsValue bool
 	// IgnoresFreeze lets the request change a key of a frozen tenant, as an undo needs.
 	IgnoresFreeze bool
+	// OnlyDeletes is the same as in TransactionRequest.
+	OnlyDeletes bool
 	// MayOnlyRead marks a function that need not be a write, such as a script. In a frozen tenant it still runs, and
 	// a change is replaced by a *WriteError as the response. The request has no IdempotencyKey.
 	MayOnlyRead bool
@@ -164,8 +179,6 @@ type UpdateResult struct {
 	Duplicate bool
 	// Unchanged is set if the UpdateFunc has run and left the value as it was, so that Change is another request's.
 	Unchanged bool
-	// UnknownChange is the same as in WriteResult.
-	UnknownChange bool
 	// Answer is FateApplied if a replica has admitted UpdateRequest.Asks, and FateLost if a majority has not.
 	Answer Fate
 	// Blocked means that the UpdateFunc has not run, because of the transaction named by Lock or, if Lock is zero,

@@ -28,7 +28,8 @@ const ClusterVersion4 ClusterVersion = 4
 // and idempotency records, page tokens are sealed, and stamped writes name their versions.
 const ClusterVersion8 ClusterVersion = 8
 
-// ClusterVersion9 is the cluster version of release 0.9.0. With it, indexes can have TermFormat3.
+// ClusterVersion9 is the cluster version of release 0.9.0. With it, indexes can have TermFormat3, multi-key rounds are
+// large, and the commit of a transaction with locks names the versions of its changes.
 const ClusterVersion9 ClusterVersion = 9
 
 const epochsPerVersion = 1_000_000_000

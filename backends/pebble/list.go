@@ -98,8 +98,7 @@ func (b *listingPage) describe(item *coord.ScanItem, rec *record) (listed bool) 
 // noteDecided sets coord.ScanItem.Decided for the name or the entry of a key.
 func (b *listingPage) noteDecided(item *coord.ScanItem, key coord.Position) {
 	if item.Head.Expires != 0 { // A read consults the promises too (see readerPool.finish).
-		_, _, undecided := b.promises.report(&key, &item.Head)
-		item.Decided = undecided == 0
+		item.Decided = b.promises.report(&key, &item.Head).undecided == 0
 	}
 }
 

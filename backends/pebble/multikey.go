@@ -130,13 +130,17 @@ func (m *multiKeyPromises) on(w *writer) *promiseDisk {
 	return &m.disk
 }
 
-// report returns what a read says about the promises for a key. The caller has looked up held before.
-func (m *multiKeyPromises) report(
-	key *coord.Position, held *coord.Head,
-) (state coord.PromiseState, lowWaterMark, undecided int64) {
-	state, inRound := m.State(key, held, m.clock.now)
-	lowWaterMark, undecided = m.single.Report(key, held, m.lowWater.of(key.Token))
-	return state, lowWaterMark, max(undecided, inRound)
+// promiseReport is what a read says about the promises for a key. The fields are those of coord.Call.
+type promiseReport struct {
+	state                             coord.PromiseState
+	promised, lowWaterMark, undecided int64
+}
+
+// report returns the promiseReport of a key. The caller has looked up held before.
+func (m *multiKeyPromises) report(key *coord.Position, held *coord.Head) promiseReport {
+	state, promised, inRound := m.State(key, held, m.clock.now)
+	lowWaterMark, undecided := m.single.Report(key, held, m.lowWater.of(key.Token))
+	return promiseReport{state, promised, lowWaterMark, max(undecided, inRound)}
 }
 
 // promiseDisk implements acceptor.Disk for one commit.

@@ -301,7 +301,7 @@ func TestSlowReadIsWarnedOfAReleasedRound(t *testing.T) {
 		must.Succeed(t, do(n, roundCall(kind, 7, "a")).Err)
 	}
 	key := coord.Position{Token: plainToken("t", "a"), Keyspace: "t", Key: "a"}
-	if _, _, undecided := n.multiKey.report(&key, &old.Head); undecided != 7 {
+	if undecided := n.multiKey.report(&key, &old.Head).undecided; undecided != 7 {
 		t.Errorf("beside the old version, the undecided ballot is %d", undecided)
 	}
 	if got := read(n, "a").Undecided; got != 0 {

@@ -159,7 +159,11 @@ func (p *readerPool) finish(call *coord.Call, e *entry, err error) {
 	call.Held = coord.Version{Head: e.head, Value: e.value}
 	call.Omitted = call.Kind == coord.CallRead && !e.loaded
 	if current {
-		call.Promise, call.LowWaterMark, call.Undecided = p.promises.report(&e.key, &call.Held.Head)
+		r := p.promises.report(&e.key, &call.Held.Head)
+		call.Promise = r.state
+		call.Promised = r.promised
+		call.LowWaterMark = r.lowWaterMark
+		call.Undecided = r.undecided
 		call.OldestPriority = p.claims.Meet(&e.key, call.Priority, call.Hold)
 	}
 	call.Finish(nil)

@@ -18,7 +18,9 @@ var multiKeyCases = []struct {
 	run  func(*replicaCase)
 }{
 	{"a round reports its keys, and stores its versions as changes", roundCommits},
-	{"the keys of a round share its bytes equally", roundSharesBytes},
+	{"a round reports the values that it needs, up to its limit", roundReportsValues},
+	{"a tenant gets a share of the promised keys", promisesOfOneTenant},
+	{"a refused recovery has its keys reserved", refusedRecoveryReserves},
 	{"a round reports the long value of its version, between two writes", roundBetweenWrites},
 	{"a round needs the current epoch", roundNeedsEpoch},
 	{"a malformed round has no effect", malformedRounds},
@@ -138,6 +140,8 @@ func (c *replicaCase) wantPromise(want coord.PromiseState, keys ...string) {
 		for _, kind := range []coord.CallKind{coord.CallHead, coord.CallRead} {
 			if call := c.do(&coord.Call{Kind: kind, Keyspace: "t", Key: key}); call.Err != nil || call.Promise != want {
 				c.t.Errorf("%s of key %q: got promise %d, error %v, want %d", kind, key, call.Promise, call.Err, want)
+			} else if (call.Promised != 0) != (want != coord.NoPromise) {
+				c.t.Errorf("%s of key %q: got promise %d with the timestamp %d", kind, key, want, call.Promised)
 			}
 		}
 	}
@@ -158,7 +162,7 @@ func roundCommits(c *replicaCase) {
 	at := now()
 	held := []coord.Version{
 		{},
-		version(at, "c1", strings.Repeat("l", coord.RoundValueBytes(3)+1)),
+		version(at, "c1", strings.Repeat("l", coord.MaxRoundValueBytes+1)),
 		version(at, "c1", strings.Repeat("s", coord.ShortValueBytes)),
 	}
 	c.apply("t", "long", held[1])
@@ -199,26 +203,71 @@ func roundCommits(c *replicaCase) {
 	c.reported("t", logged, "absent", "short")
 }
 
-func roundSharesBytes(c *replicaCase) {
+func roundReportsValues(c *replicaCase) {
 	c.open()
 	at := now()
-	const half = 128 << 10
-	first := transaction(at, "a", "b")
-	written := []coord.Version{first.writes(0, string(noise(half))), first.writes(1, strings.Repeat("b", half))}
-	c.passes(first, coord.CallAcceptKeys, coord.CallReleaseKeys)
+	keys := numberedKeys(coord.MaxRoundBytes/coord.MaxRoundValueBytes + 1)
+	value := noise(coord.MaxRoundValueBytes)
+	for _, key := range keys {
+		c.apply("t", key, version(at, "c1", string(value)))
+	}
 
-	wider := transaction(at+1, "a", "b", "c")
-	c.wantError("promise a third key", c.do(wider.call(coord.CallPrepareKeys)).Err, coord.ErrLargeForRound)
+	r := transaction(at+1, keys...)
+	c.wantError("promise all values", c.do(r.call(coord.CallPrepareKeys)).Err, coord.ErrLargeForRound)
 	c.wantOpen(0)
 
-	for _, r := range []*round{transaction(at+2, "a", "b"), recovery(at+3, "a", "b")} {
-		for i, got := range c.passes(r, coord.CallPrepareKeys).Reports {
-			if !got.Valued || !bytes.Equal(got.Held.Value, written[i].Value) {
-				c.t.Errorf("report %d: %d bytes, valued %t", i, len(got.Held.Value), got.Valued)
-			}
+	r.Keys[0].HeadOnly = true
+	for i, got := range c.passes(r, coord.CallPrepareKeys).Reports {
+		wanted := i > 0
+		if got.Valued != wanted || bytes.Equal(got.Held.Value, value) != wanted || got.Size != len(value) {
+			c.t.Errorf("report %d: %d of %d bytes, valued %t", i, len(got.Held.Value), got.Size, got.Valued)
 		}
-		c.passes(r, coord.CallReleaseKeys)
 	}
+}
+
+func promisesOfOneTenant(c *replicaCase) {
+	c.open()
+	at := now()
+	var rounds []*round
+	for keys := range slices.Chunk(numberedKeys(9*2048), 2048) {
+		rounds = append(rounds, transaction(at, keys...))
+	}
+	for _, r := range rounds[:8] {
+		c.passes(r, coord.CallPrepareKeys)
+	}
+
+	last := rounds[8]
+	c.wantError("promise more keys", c.do(last.call(coord.CallPrepareKeys)).Err, coord.ErrReplicaRejected)
+	foreign := last.call(coord.CallPrepareKeys)
+	foreign.Keyspace = "u"
+	c.wantError("promise the keys of another tenant", c.do(foreign).Err, nil)
+	c.passes(recovery(at, "a"), coord.CallPrepareKeys, coord.CallReleaseKeys)
+
+	c.passes(rounds[0], coord.CallReleaseKeys)
+	c.passes(last, coord.CallPrepareKeys)
+}
+
+func refusedRecoveryReserves(c *replicaCase) {
+	c.open()
+	// A reservation lasts only for a moment, which a slow machine may miss. So one of several attempts must show it.
+	for _, name := range numberedKeys(20) {
+		at := now()
+		keys := []string{name + "a", name + "b", name + "c"}
+		c.wantError("hold a key", c.prepare(keys[0], at+1, "c2", time.Minute).Err, nil)
+		c.promised(keys[1], at+5, "c2")
+		refusal := c.preempted(c.do(recovery(at+2, keys...).call(coord.CallPrepareKeys)))
+		if refusal.Above != at+5 || refusal.Busy {
+			c.t.Fatalf("got the refusal %#v, want the highest timestamp %d, and no wait", refusal, at+5)
+		}
+		if c.prepare(keys[2], at+9, "c2", 0).Err == nil {
+			continue
+		}
+
+		c.passes(recovery(at+6, keys...), coord.CallPrepareKeys, coord.CallReleaseKeys)
+		c.promised(keys[2], at+9, "c2")
+		return
+	}
+	c.t.Error("a writer has always passed the reservation")
 }
 
 // The calls may share a commit, or overtake each other. All values have one size, so only their bytes differ.
@@ -288,7 +337,7 @@ func malformedRounds(c *replicaCase) {
 		"a NUL":          func(r *round) { r.Keys[1].Key = "b\x00" },
 		"another ballot": func(r *round) { r.Keys[1].Version.Timestamp++ },
 		"a plain write":  func(r *round) { r.Keys[1].Version.History = nil },
-		"a long value":   func(r *round) { r.writes(1, strings.Repeat("x", coord.RoundValueBytes(2)+1)) },
+		"a long value":   func(r *round) { r.writes(1, strings.Repeat("x", coord.MaxRoundValueBytes+1)) },
 		"a bad version":  func(r *round) { r.Keys[1].Version.Tombstone = true },
 		"too many keys": func(r *round) {
 			r.Keys = append(r.Keys, transaction(0, numberedKeys(coord.MaxRoundKeys-1)...).Keys...)
@@ -412,11 +461,11 @@ func releaseIsExact(c *replicaCase) {
 
 func releaseFollowsAccept(c *replicaCase) {
 	c.open()
-	keys := numberedKeys(coord.MaxRoundKeys)
+	keys := numberedKeys(coord.SharedRoundKeys)
 	for range 10 {
 		r := transaction(now(), keys...)
 		for i := range keys {
-			r.writes(i, strings.Repeat("x", coord.ShortValueBytes))
+			r.writes(i, strings.Repeat("x", coord.ShortValueBytes-len(keys[i])))
 		}
 		c.passesInOrder(r, coord.CallAcceptKeys, coord.CallReleaseKeys)
 		c.wantOpen(0)

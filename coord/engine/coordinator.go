@@ -132,6 +132,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
 		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
 		Permit: state.Tenants.AwaitPermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
+		ClusterVersion: func() coord.ClusterVersion { return state.View().Topology.ClusterVersion() },
 	})
 	c.Queries = &query.Runner{Cluster: state, Executor: c.KV, Settle: transactions.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}
@@ -152,7 +153,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Enforcer: c.Transactions, Indexes: c.Indexes, List: c.Keys, Repair: c.Repairs.RepairSpan,
 	}
 	sweeper := promises.New(state, promises.Options{
-		Recover: c.KV.Recover, Elected: func() bool { return c.lease.held() },
+		Recover: c.KV.RecoverOnce, Elected: func() bool { return c.lease.held() },
 	})
 	c.Members = rebalance.New(state, c.KV, state.Catalog(), rebalance.Options{
 		Checkpoints: o.Metadata, Promises: sweeper,

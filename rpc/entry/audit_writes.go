@@ -101,7 +101,7 @@ func (o *Operation) logWrite(err error) {
 		line.Outcome = failedOutcome(err)
 	case o.unchanged:
 		line.Outcome = writelog.Unchanged // The key's version is another request's, which an undo must not select.
-	case !o.Write.UnknownChange:
+	case o.Write.Change != coord.NoChange():
 		line.Version = o.Write.Change
 	}
 	line.Key = o.Key

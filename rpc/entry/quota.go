@@ -223,7 +223,7 @@ func (c *Checker) applyLimits(r *KeyRequest, u *coord.UpdateRequest) {
 // growsTooLarge reports whether a change violates the size limit of values. A value that is already above the limit
 // may change as long as it does not grow, so that a client can shrink it.
 func (c *Checker) growsTooLarge(found *coord.State, next *coord.Mutation) bool {
-	return len(next.Value) > max(c.opts.MaxValue, len(found.Value))
+	return len(next.Value) > max(c.opts.MaxValue, found.Len())
 }
 
 // prepareQuota makes sure that an update's quota check will see current sizes of the old value and of the tenant's

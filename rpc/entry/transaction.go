@@ -304,6 +304,7 @@ func (m *admittedTransaction) execute(req *coord.TransactionRequest) (coord.Tran
 		// The lock of an absent key may leave a tombstone. Without room for those, only changed keys are locked.
 		reserved := m.reserveLocks()
 		req.LockLate = !reserved
+		req.HeadSuffices = nil // The quota counts the index entries of the old values.
 	}
 	if m.Bytes > coord.MaxChangedBytes {
 		req.LockLate = true // The changes are probably too large, and the function shows that without any lock.
@@ -331,20 +332,21 @@ func (m *admittedTransaction) run(view coord.ReadView) (map[string]coord.Mutatio
 	// The function may use undeclared keys, which were not checked with the request. Get cannot fail, so it shows
 	// nothing from the first invalid or forbidden key on, and the transaction fails afterwards.
 	var keyErr error
-	uncheckedGet := view.Get
-	checkedGet := func(key string) (coord.State, bool) {
+	unchecked := view
+	checked := func(read func(string) (coord.State, bool), key string) (coord.State, bool) {
 		keyErr = cmp.Or(keyErr, check.Key(key, m.Raw), m.scope.permit(ofKeys, key, false))
 		if keyErr != nil {
 			return coord.State{}, false
 		}
 		m.used.add(key)
-		return uncheckedGet(key)
+		return read(key)
 	}
 	view.Get = func(key string) (coord.State, bool) {
-		found, ok := checkedGet(key)
+		found, ok := checked(unchecked.Get, key)
 		m.readBytes += len(found.Value)
 		return found, ok
 	}
+	view.Head = func(key string) (coord.State, bool) { return checked(unchecked.Head, key) }
 	if len(m.Ranges) > 0 {
 		view.Scan = m.countScans(view.Scan)
 	}
@@ -359,7 +361,7 @@ func (m *admittedTransaction) run(view coord.ReadView) (map[string]coord.Mutatio
 		if err := m.scope.permit(ofKeys, key, true); err != nil {
 			return nil, nil, err
 		}
-		before, _ := checkedGet(key)
+		before, _ := view.Head(key)
 		if keyErr != nil {
 			return nil, nil, keyErr
 		}
@@ -372,7 +374,7 @@ func (m *admittedTransaction) run(view coord.ReadView) (map[string]coord.Mutatio
 	// Undeclared keys count in the tenant's rate even if the function has failed, or a script could read for free.
 	err = cmp.Or(err, m.spendUndeclared())
 	if err == nil && m.hasQuota {
-		changes, err = m.chargeQuota(uncheckedGet, changes, response)
+		changes, err = m.chargeQuota(unchecked.Get, changes, response)
 	}
 	m.log.noteRun(changes)
 	return changes, response, err

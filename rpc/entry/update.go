@@ -114,6 +114,5 @@ func (o *Operation) updated(r coord.UpdateResult, err error) {
 	o.Number, _ = r.Response.(int64)
 	o.Written(coord.WriteResult{
 		Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Change: r.Change, Duplicate: r.Duplicate,
-		UnknownChange: r.UnknownChange,
 	}, err)
 }

@@ -93,9 +93,8 @@ func (s *script) StartUpdate(
 func (s *script) Transact(
 	_ context.Context, _ coord.Meter, r coord.TransactionRequest,
 ) (coord.TransactionResult, error) {
-	_, response, err := r.Run(coord.ReadView{
-		Get: func(string) (coord.State, bool) { return coord.State{}, true }, Now: time.Now(),
-	})
+	absent := func(string) (coord.State, bool) { return coord.State{}, true }
+	_, response, err := r.Run(coord.ReadView{Get: absent, Head: absent, Now: time.Now()})
 	return coord.TransactionResult{Response: response}, err
 }
 func (s *script) LockOf(context.Context, string, string) (*coord.LockStatus, error) { return nil, nil }

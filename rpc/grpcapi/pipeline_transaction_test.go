@@ -51,7 +51,7 @@ func (e *transacting) Transact(
 	}
 	state := coord.State{Exists: true, Value: e.value, Change: coord.ChangeID{Timestamp: 1}}
 	get := func(string) (coord.State, bool) { return state, true }
-	changes, response, err := r.Run(coord.ReadView{Get: get, Now: time.Now()})
+	changes, response, err := r.Run(coord.ReadView{Get: get, Head: get, Now: time.Now()})
 	return coord.TransactionResult{Response: response, Committed: len(changes) > 0}, err
 }
 

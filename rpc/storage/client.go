@@ -177,12 +177,12 @@ func newConn(
 }
 
 // Do starts an operation at the storage node. The result goes to call.Caller (see coord.Replica). The node receives
-// the operations in order, except those with a large value and large recoveries.
+// the operations in order, except those with a large value and large rounds.
 func (c *Client) Do(call *coord.Call) {
 	switch {
-	case len(call.Version.Value) > largeValue:
+	case len(call.Version.Value) > largeValue, isLargeTransaction(call.Round):
 		c.large.do(call)
-	case hasRound(call) && isLargeRound(call.Round):
+	case hasRound(call) && isLargeRecovery(call.Round):
 		c.startLargeRound(call)
 	default:
 		c.small.do(call)

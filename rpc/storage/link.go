@@ -31,7 +31,7 @@ type link struct {
 	opts   *Options
 	clock  *nodeClock
 	limits linkLimits
-	// onLargeValue repeats a read whose value was too large for this stream on the stream for large values.
+	// onLargeValue repeats a read or a prepare on the stream for large values, if its response is too large for this one.
 	onLargeValue func(*coord.Call)
 
 	cancel context.CancelFunc

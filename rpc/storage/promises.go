@@ -19,8 +19,9 @@ func readPromises(_ coord.PromisesRequest, resp *storagepb.OpenPromisesResponse)
 		if len(m.Keys) == 0 {
 			return coord.OpenPromises{}, corrupt("a promise has no keys")
 		}
-		promise := coord.PromisedKeys{Keyspace: strings.Clone(m.Keyspace), Keys: readNames(m.Keys)}
-		open.Overdue = append(open.Overdue, promise)
+		open.Overdue = append(open.Overdue, coord.PromisedKeys{
+			Keyspace: strings.Clone(m.Keyspace), Keys: readNames(m.Keys), Timestamp: m.Timestamp,
+		})
 	}
 	return open, nil
 }
@@ -28,7 +29,9 @@ func readPromises(_ coord.PromisesRequest, resp *storagepb.OpenPromisesResponse)
 func promisesMessage(_ coord.PromisesRequest, open coord.OpenPromises) *storagepb.OpenPromisesResponse {
 	resp := &storagepb.OpenPromisesResponse{Count: uint32(open.Count)}
 	for _, p := range open.Overdue {
-		resp.Overdue = append(resp.Overdue, &storagepb.PromisedKeys{Keyspace: p.Keyspace, Keys: namesMessage(p.Keys)})
+		resp.Overdue = append(resp.Overdue, &storagepb.PromisedKeys{
+			Keyspace: p.Keyspace, Keys: namesMessage(p.Keys), Timestamp: p.Timestamp,
+		})
 	}
 	return resp
 }

@@ -9,19 +9,19 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/protocol"
 )
 
-// RunRound runs a transaction as one multi-key round (see protocol.MultiKey), and waits for its result. names are
-// sorted and distinct. ctx supplies only the guard. The keys may belong to different requests, so meterOf says who
-// pays for each.
+// RunRound runs a transaction as one multi-key round (see protocol.MultiKey), and waits for its result. The keys are
+// sorted and distinct, and get their tokens here. ctx supplies only the guard. The keys may belong to different
+// requests, so meterOf says who pays for each.
 //
 // Once the keys are promised, decide runs on the caller's goroutine, with their states at the time now, and the round's
 // ballot. It returns the changes, or none, and whether a full disk must reject them. An error means that the changes
 // are in doubt.
 func (x *Executor) RunRound(
-	ctx context.Context, meterOf func(key string) coord.Meter, tenant string, names []string,
+	ctx context.Context, meterOf func(key string) coord.Meter, tenant string, keys []coord.RoundKey,
 	options protocol.RoundOptions,
 	decide func(found []coord.State, now time.Time, b coord.Ballot) (changes map[string]coord.Mutation, addsData bool),
 ) (protocol.MultiKeyResult, error) {
-	o, obstacle := x.openRound(ctx, tenant, names, options)
+	o, obstacle := x.openRound(ctx, tenant, keys, options)
 	if o == nil {
 		return protocol.MultiKeyResult{Obstacle: obstacle}, nil
 	}
@@ -33,8 +33,8 @@ func (x *Executor) RunRound(
 		found, now := o.multiKey.Found()
 		ballot := o.multiKey.Ballot()
 		o.mu.Unlock()
-		for i, name := range names {
-			meterOf(name).Spend(coord.Work{Bytes: len(found[i].Value)})
+		for i := range keys {
+			meterOf(keys[i].Key).Spend(coord.Work{Bytes: len(found[i].Value)})
 		}
 		changes, addsData := decide(found, now, ballot)
 		if proposed := o.conclude(changes, addsData); proposed {
@@ -51,7 +51,7 @@ func (x *Executor) RunRound(
 
 // openRound returns the locked operation for a transaction's round, or nil and the reason why there can be none.
 func (x *Executor) openRound(
-	ctx context.Context, tenant string, names []string, options protocol.RoundOptions,
+	ctx context.Context, tenant string, keys []coord.RoundKey, options protocol.RoundOptions,
 ) (*operation, coord.CommitPath) {
 	v, t, err := x.cluster.Tenants.Await(ctx, tenant, time.Time{})
 	if err != nil {
@@ -61,9 +61,8 @@ func (x *Executor) openRound(
 		return nil, obstacle
 	}
 
-	keys := make([]coord.RoundKey, len(names))
-	for i, name := range names {
-		keys[i] = coord.RoundKey{Token: t.Token(name), Key: name}
+	for i := range keys {
+		keys[i].Token = t.Token(keys[i].Key)
 	}
 
 	if err := x.admit(); err != nil {

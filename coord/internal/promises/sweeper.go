@@ -25,8 +25,8 @@ const (
 
 // Options configures a Sweeper.
 type Options struct {
-	// Recover runs one recovery of a tenant's keys to its end.
-	Recover func(ctx context.Context, v *cluster.View, t *coord.Tenant, keys []coord.RoundKey) error
+	// Recover runs the recovery of a tenant's promise to its end, unless a request has started that recovery.
+	Recover func(ctx context.Context, v *cluster.View, t *coord.Tenant, p coord.PromisedKeys) error
 	// Elected reports whether this coordinator holds the maintenance lease, and so is the only one that calls Run.
 	Elected func() bool
 }
@@ -150,7 +150,7 @@ func (s *Sweeper) recover(ctx context.Context, v *cluster.View, p coord.Promised
 		// No recovery can write to a deleted tenant. A node ends its promises when it learns of the deletion.
 		return s.inform(ctx, coord.TenantOfKeyspace(p.Keyspace))
 	}
-	return s.options.Recover(ctx, v, tenant, p.Keys)
+	return s.options.Recover(ctx, v, tenant, p)
 }
 
 // inform sends the topology to all nodes, and the record of a tenant unless the id is empty.

@@ -88,6 +88,7 @@
 //  2. A majority holds one of the round's versions only if a majority has accepted all of them. A replica that holds
 //     an undecided version reports a promise with it, and a Read never copies such a version.
 //  3. A recovery takes over a promise only with all of its keys, and so finds all of the transaction or nothing.
+//     It proposes each key's highest version again, unless that is certain to beat the transaction's as it is.
 //
 // So the transaction takes place on all keys at once, at its commit. To all other operations, its versions are those
 // of conditional writes. A round never builds on a locked version, and a lock never passes a promise.

@@ -97,24 +97,25 @@ func NewerEpoch(err error) uint64 {
 	return 0
 }
 
-// OverduePromise returns the key on which a finished call has met a multi-key promise that needs a recovery, if any.
-func OverduePromise(call *coord.Call) (key coord.RoundKey, ok bool) {
+// OverduePromise returns the key on which a finished call has met a multi-key promise that needs a recovery, if any,
+// and the coord.PromisedKeys.Timestamp of that promise.
+func OverduePromise(call *coord.Call) (key coord.RoundKey, timestamp int64, ok bool) {
 	key = coord.RoundKey{Token: call.Token, Key: call.Key}
 	if call.Err == nil {
-		return key, call.Promise == coord.PromiseOverdue
+		return key, call.Promised, call.Promise == coord.PromiseOverdue
 	}
 
 	refusal, ok := errors.AsType[*coord.PreemptedError](call.Err)
 	switch {
 	case !ok || !refusal.Overdue:
-		return key, false
+		return key, 0, false
 	case call.Round == nil:
-		return key, true
+		return key, refusal.Above, true
 	case call.Round.Recovers || refusal.KeyIndex < 0 || refusal.KeyIndex >= len(call.Round.Keys):
-		return key, false // A recovery deals with such a promise itself.
+		return key, 0, false // A recovery deals with such a promise itself.
 	}
 	named := &call.Round.Keys[refusal.KeyIndex]
-	return coord.RoundKey{Token: named.Token, Key: named.Key}, true
+	return coord.RoundKey{Token: named.Token, Key: named.Key}, refusal.Above, true
 }
 
 // Environment is what the operations of one coordinator share. An Environment is safe for concurrent use.

@@ -136,6 +136,8 @@ type choice uint8
 const (
 	keepVersion choice = iota
 	changeValue
+	// changeNamed is changeValue for a version that has its vector clock already (see coord.Mutation.Name).
+	changeNamed
 	// changeLock proposes the key's current version with the transaction lock of the version that choose has returned.
 	// The proposal is not tracked in proposer.attempts, because repeating a change of the lock does no harm.
 	changeLock

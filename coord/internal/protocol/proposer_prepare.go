@@ -231,6 +231,9 @@ func (p *proposer) runChooser(now Instant, fx *Effects) {
 		p.proposeFound(next.Lock, now, fx)
 	case changeValue:
 		p.proposeChange(&next, now, fx)
+	case changeNamed:
+		p.changes = true
+		p.propose(next, now, fx)
 	}
 }
 

@@ -10,13 +10,33 @@ import (
 func reserveFor(m Machine, phase Phase) coord.Reserve {
 	switch m := m.(type) {
 	case *Update:
-		return m.proposer.reserve(m.addsData)
+		return m.reserve()
 	case *Write:
 		return m.proposer.reserve(true)
 	case *Read:
 		return m.reserve(phase)
 	}
 	return coord.ReserveNone
+}
+
+// reserveOfDeletion returns the reserve of a change that adds no data. frees is coord.Mutation.Frees.
+func reserveOfDeletion(frees bool, epoch uint64) coord.Reserve {
+	if frees && coord.ClusterVersionOf(epoch) >= coord.ClusterVersion9 {
+		return coord.ReserveToFree
+	}
+	return coord.ReserveForDeletion
+}
+
+// reserve returns why an update's proposal may use the disk space that a full replica keeps free.
+func (u *Update) reserve() coord.Reserve {
+	reserve := u.proposer.reserve(u.addsData)
+	if reserve != coord.ReserveForDeletion {
+		return reserve
+	}
+	// A lock that could not be removed would keep its key from being read.
+	round := &u.proposer.round
+	unlocks := round.found.Lock != nil && round.proposal.Lock == nil
+	return reserveOfDeletion(u.frees || unlocks, u.Epoch)
 }
 
 // reserve returns why a read's write-back or proposal may use the disk space that a full replica keeps free.

@@ -25,6 +25,7 @@ type Update struct {
 type evaluation struct {
 	results  []coord.UpdateResult // results[i] is the result of requests[i].
 	addsData bool                 // addsData is set if a function stores data that a full disk rejects.
+	frees    bool                 // frees is set if a function has returned coord.Mutation.Frees.
 }
 
 // Prepare sets up a zero Update whose ReplicaPlan is filled in. A request with an idempotency key must be the only
@@ -146,6 +147,7 @@ func (u *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	wall := u.proposer.hlc.wall()
 	proposal := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
 	b := batch{state: u.stateOf(found, wall), wall: wall, nextChange: proposal.Change()}
+	b.state.Ballot = ballot
 	u.evaluation = evaluation{results: make([]coord.UpdateResult, len(u.requests))}
 	for i, request := range u.requests {
 		u.results[i] = u.evaluate(request, &b)
@@ -155,12 +157,18 @@ func (u *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.V
 	next.Lock = b.state.Lock
 	switch {
 	case b.changed:
-		next.History = found.Changed(ballot, b.state.Change.Part)
 		next.Value = b.state.Value
 		next.Type = b.state.Type
 		next.Expires = b.state.Expires
 		next.Tombstone = !b.state.Exists
-		return next, changeValue
+		if b.name == (coord.Ballot{}) {
+			next.History = found.Changed(ballot, b.state.Change.Part)
+			return next, changeValue
+		}
+		// The clock has the time at which the change takes effect, by which coord.Head.Origin orders it.
+		next.History = found.Changed(b.name, b.state.Change.Part)
+		next.Clock = found.Clock.After(coord.Ballot{Timestamp: ballot.Timestamp, Writer: b.name.Writer})
+		return next, changeNamed
 	case next.Lock != found.Lock:
 		return next, changeLock
 	}
@@ -173,6 +181,7 @@ type batch struct {
 	wall       time.Time      // wall is the time that all functions see.
 	nextChange coord.ChangeID // nextChange is the id that the next change of the value gets.
 	changed    bool           // changed is set once a function has changed the value.
+	name       coord.Ballot   // name is the coord.Mutation.Name of the last change.
 }
 
 // stateOf returns the version found as the first function sees it. A value that is expired at the time wall is absent.
@@ -220,6 +229,7 @@ func (u *Update) evaluate(request *UpdateRequest, b *batch) coord.UpdateResult {
 
 	// The lock and the value change independently. Later requests of the batch must see both.
 	mutation, response := request.Request.Update(b.state, b.wall)
+	u.frees = u.frees || mutation.Frees
 	if mutation.Kind != coord.MutationNone {
 		u.addsData = u.addsData || mutation.Adds(&b.state)
 		b.changeValue(&mutation)
@@ -238,6 +248,7 @@ func (b *batch) changeValue(mutation *coord.Mutation) {
 	state.Priority = b.state.Priority
 	state.Base = b.state.Base
 	state.Clock = b.state.Clock
+	state.Ballot = b.state.Ballot
 	if state.Exists {
 		state.Value = notNil(state.Value)
 	}
@@ -245,6 +256,10 @@ func (b *batch) changeValue(mutation *coord.Mutation) {
 	// Each change has its own id. With a shared one, the client of the first change could replace the second unseen.
 	state.Change = b.nextChange
 	b.nextChange.Part++
+	b.name = mutation.Name
+	if b.name != (coord.Ballot{}) {
+		state.Change, state.Clock = b.state.Next(b.name, mutation.Part)
+	}
 
 	b.state = state
 	b.changed = true

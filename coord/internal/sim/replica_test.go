@@ -141,7 +141,7 @@ func (n *simReplica) arrive(call *simCall) {
 		if call.err == nil {
 			call.held = *held
 			var inRound int64
-			call.promise, inRound = n.multiKey.State(&call.key.position, &held.Head, n.elapsed)
+			call.promise, _, inRound = n.multiKey.State(&call.key.position, &held.Head, n.elapsed)
 			call.lowWaterMark, call.undecided = n.promises.Report(&call.key.position, &held.Head,
 				n.lowWaterMark(call.key))
 			call.undecided = max(call.undecided, inRound)

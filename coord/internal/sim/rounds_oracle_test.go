@@ -307,7 +307,7 @@ func (s *sim) noteStored(n *simReplica, k *simKey, v *record, epoch uint64) {
 		v.storedAt = s.steps
 	}
 	if r := v.round; r != nil && r.transaction != nil && r.transaction.open() {
-		if state, _ := n.multiKey.State(&k.position, head, n.elapsed); state == coord.NoPromise {
+		if state, _, _ := n.multiKey.State(&k.position, head, n.elapsed); state == coord.NoPromise {
 			s.violate(k, "R6", "%s stores %s of an undecided transaction without a promise", n.id, s.name(head))
 		}
 	}

@@ -285,7 +285,7 @@ func (t *simTransaction) end() {
 
 // recoverIfOverdue starts a recovery if a call has met an overdue promise.
 func (c *simCoordinator) recoverIfOverdue(call *simCall) {
-	met, overdue := protocol.OverduePromise(&coord.Call{
+	met, _, overdue := protocol.OverduePromise(&coord.Call{
 		Key: call.key.key, Token: call.key.token, Round: call.keys, Promise: call.promise, Err: call.err,
 	})
 	if !overdue {

@@ -26,6 +26,24 @@ func TestTransactions(t *testing.T) {
 	}
 }
 
+// TestLargeValues runs the simulation with transactions whose keys often get values that no round carries.
+func TestLargeValues(t *testing.T) {
+	chunk := runChunk(cmp.Or(*simSeed, 1), cmp.Or(*simSeed, *simRuns, 20), largeValues)
+	for _, f := range chunk.failures[:min(len(chunk.failures), 3)] {
+		t.Error(f.report("largeValues"))
+	}
+	t.Log(chunk)
+}
+
+// largeValues strands transactions beside large values, many of which reach only a minority.
+func largeValues(w *swarm, d dice) {
+	transactions(w, d)
+	w.large = d.pick(0.1, 0.3, 0.6)
+	if d.chance(0.5) {
+		w.enable(faultPartialWrite, d)
+	}
+}
+
 func transactions(w *swarm, d dice) {
 	w.enableTransactions(d)
 	w.transactions = d.pick(0.4, 0.8)
@@ -162,7 +180,7 @@ func (s *sim) checkRecovered() {
 }
 
 func (n *simReplica) hasPromise(k *simKey) bool {
-	state, _ := n.multiKey.State(&k.position, &n.data[k.index].version.Head, n.elapsed)
+	state, _, _ := n.multiKey.State(&k.position, &n.data[k.index].version.Head, n.elapsed)
 	return state != coord.NoPromise
 }
 

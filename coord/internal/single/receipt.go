@@ -1,6 +1,7 @@
 package single
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 
@@ -11,8 +12,11 @@ import (
 //
 //	content | timestamp | writer | part | entries | (id's size | id | counter | updated) for each entry | response
 //
-// If content is not 0, the version is the one that the write replaces (see outcome).
-// Any other receipt has only the response.
+// If content is not 0, the version is the one that the write replaces (see outcome). Any other receipt has withVersion
+// in front of that, or before coord.ClusterVersion9 only the response.
+
+// withVersion begins no encoded response.
+const withVersion = "\xff"
 
 // version identifies a change of a key for a client.
 type version struct {
@@ -23,8 +27,8 @@ type version struct {
 // outcome is what a run of a write's function has decided. A receipt keeps the version, the content and the response.
 type outcome struct {
 	version
-	// content is 0 unless locks commit the write, whose version only the unlock chooses. It then is the contentOf what
-	// the write stores, and version is the one that the write replaces.
+	// content is 0, except in a receipt for which the previous release has let the unlock choose the version. It then
+	// is the contentOf what the write stores, and version is the one that the write replaces.
 	content   uint64
 	response  any
 	unchanged bool // unchanged is as in coord.UpdateResult.
@@ -36,17 +40,25 @@ var errCorrupt = fmt.Errorf("decode the version of a write: %w", coord.ErrCorrup
 // encode is coord.TransactionRequest.Encode.
 func (w *Write) encode(response any) []byte {
 	o := response.(*outcome)
-	if !w.Stamped {
+	if w.bare {
 		return w.Encode(o.response)
 	}
-	b := binary.AppendUvarint(nil, o.content)
+	var b []byte
+	if !w.Stamped {
+		b = []byte(withVersion)
+	}
+	b = binary.AppendUvarint(b, o.content)
 	return append(o.version.append(b), w.Encode(o.response)...)
 }
 
 // decode is coord.TransactionRequest.Decode.
 func (w *Write) decode(b []byte) (_ any, err error) {
 	o := new(outcome)
-	if w.Stamped {
+	hasVersion := w.Stamped
+	if !w.Stamped {
+		b, hasVersion = bytes.CutPrefix(b, []byte(withVersion))
+	}
+	if hasVersion {
 		if b, err = o.decodeVersion(b); err != nil {
 			return nil, err
 		}

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
@@ -25,9 +24,11 @@ type Write struct {
 	Rejection error // Rejection is as in coord.WriteRequest.
 	// Covered is set if the key has a unique index, under which no write waits for all replicas.
 	Covered bool
-	// Stamped is set if coord.Topology.NamesVersions holds. The receipt then keeps the version.
+	// Stamped is set if coord.Topology.NamesVersions holds.
 	Stamped bool
 
+	// bare is set if the receipt must not keep the version, because the previous release could not read it then.
+	bare    bool
 	deletes bool // deletes is set for an unconditional delete.
 	put     *put // put is nil unless the request names a version.
 }
@@ -37,7 +38,7 @@ func AsUpdate(m coord.Meter, req *coord.WriteRequest) *Write {
 	w := &Write{Meter: m, Rejection: req.Rejection, deletes: req.Delete}
 	w.UpdateRequest = coord.UpdateRequest{
 		Tenant: req.Tenant, Key: req.Key, Cost: len(req.Value), Deadline: req.Deadline, Trace: req.Trace,
-		Level:  req.Level,
+		Level: req.Level, OnlyDeletes: req.Delete,
 		Update: func(_ coord.State, now time.Time) (coord.Mutation, any) { return mutationOf(req, now), nil },
 	}
 	if req.IdempotencyKey != "" {
@@ -81,17 +82,14 @@ func (*unstored) Error() string { return "the response is not stored" }
 func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, err error) {
 	defer panics.Handle(func(fault error) { err = coord.Failed(coord.InDoubt, fault) })
 	deadline := x.Deadline(w.Deadline)
-	_, tenant, err := x.Cluster.Tenants.Await(ctx, w.Tenant, deadline)
+	v, tenant, err := x.Cluster.Tenants.Await(ctx, w.Tenant, deadline)
 	if err != nil {
 		return result, coord.Failed(coord.NotApplied, err)
 	}
 
-	unlocked := make(chan version, 1)
+	w.bare = !w.Stamped && v.Topology.ClusterVersion() < coord.ClusterVersion9
 	req := w.transaction(tenant.ID)
 	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) { return w.run(ctx, tenant, view) }
-	req.Applied = func(_ string, change coord.ChangeID, clock coord.Clock) {
-		unlocked <- version{change, clock} // There is one key, and one commit.
-	}
 	done, err := x.Transact(ctx, w.Meter, req)
 	if ended, ok := errors.AsType[*unstored](err); ok {
 		done.Response = ended.outcome
@@ -105,16 +103,11 @@ func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 		return result, coord.Failed(coord.NotApplied, coord.ErrUndone)
 	}
 
-	// The write has succeeded, so its version may take only half of the remaining time.
-	patience := time.Now().Add(time.Until(deadline) / 2)
-	switch {
-	case o.content == 0:
-	case done.Duplicate:
-		o.version = x.findVersion(ctx, w, o, patience)
-	default:
-		o.version = awaitVersion(ctx, unlocked, patience)
+	if o.content != 0 {
+		// The write has succeeded, so its version may take only half of the remaining time.
+		o.version = x.findVersion(ctx, w, o, time.Now().Add(time.Until(deadline)/2))
 	}
-	result = x.resultOf(o, tenant)
+	result = resultOf(o, tenant)
 	result.Duplicate = result.Duplicate || done.Duplicate
 	if w.Stamped && !w.Covered && x.levelOf(w.Level) == coord.All {
 		return x.reachAll(ctx, w, result)
@@ -123,15 +116,13 @@ func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 }
 
 // resultOf returns the result of a write whose transaction has succeeded.
-func (x *Writer) resultOf(o *outcome, tenant *coord.Tenant) coord.UpdateResult {
+func resultOf(o *outcome, tenant *coord.Tenant) coord.UpdateResult {
 	result := coord.UpdateResult{
 		Response: o.response, Change: o.change, Clock: o.clock, Unchanged: o.unchanged, Duplicate: o.duplicate,
 		Level: coord.Quorum, Replicas: coord.Majority(tenant.ReplicationFactor),
 	}
 	if o.change == (coord.ChangeID{}) && !o.unchanged {
-		// An empty version would make the client's next conditional write unconditional, or invalid.
-		result.UnknownChange = true
-		result.Change = coord.ChangeID{Timestamp: x.Cluster.Clock.Wall().UnixNano(), Writer: rand.Uint32(), Part: 1}
+		result.Change = coord.NoChange()
 	}
 	return result
 }
@@ -168,13 +159,13 @@ func inDoubt(err error) error {
 	return coord.Failed(coord.InDoubt, err)
 }
 
-// transaction returns the request for the write, without its functions Run and Applied.
+// transaction returns the request for the write, without its function Run.
 func (w *Write) transaction(tenant string) coord.TransactionRequest {
 	keys := []string{strings.Clone(w.Key)} // The unlock outlives the request, whose strings may share a large buffer.
 	req := coord.TransactionRequest{
 		Tenant: tenant, Writes: keys, Versions: keys, IgnoresFreeze: w.IgnoresFreeze, Above: w.Above,
 		Stamp: w.Stamp, Fingerprint: w.Fingerprint, Recognizes: w.Recognizes, Encode: w.encode, Decode: w.decode,
-		Bytes: w.Cost, Deadline: w.Deadline, Trace: w.Trace,
+		Bytes: w.Cost, OnlyDeletes: w.OnlyDeletes, Deadline: w.Deadline, Trace: w.Trace,
 		// A delete nearly always frees a unique value, and so is spared the round that would find that out.
 		TakesLocks: w.deletes && w.Covered,
 	}
@@ -229,13 +220,10 @@ func (w *Write) run(
 		}
 	case change.Kind == coord.MutationDelete && found.Change == coord.ChangeID{}:
 		// The deletion of a key that was never written stores no version.
-	case view.InRound:
-		// A later write may share the round. With the same version, this client could replace that write unseen.
-		change.Part = uint32(view.Place + 1)
-		o.change, o.clock = found.Next(view.Ballot, change.Part)
 	default:
-		o.change = view.Stored(w.Key)
-		o.content = contentOf(change.State())
+		// A later write may share the commit. With the same version, this client could replace that write unseen.
+		change.Part = uint32(view.Place + 1)
+		o.change, o.clock = found.Next(view.Ballot(w.Key), change.Part)
 	}
 	return map[string]coord.Mutation{w.Key: change}, o, nil
 }

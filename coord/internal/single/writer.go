@@ -50,7 +50,7 @@ func (x *Writer) Deadline(own time.Time) time.Time {
 // WriteResult returns the result of a put or delete that has run as an update.
 func WriteResult(r *coord.UpdateResult) coord.WriteResult {
 	return coord.WriteResult{
-		Replicas: r.Replicas, Level: r.Level, Duplicate: r.Duplicate, Change: r.Change, UnknownChange: r.UnknownChange,
+		Replicas: r.Replicas, Level: r.Level, Duplicate: r.Duplicate, Change: r.Change,
 		Clock: r.Clock,
 	}
 }

@@ -187,6 +187,7 @@ func (b *batch) startLock(k *key, to chan<- finding) {
 	b.attempt.noteTried(k) // Even an operation that fails may set the lock, so the key needs an unlock.
 	lock := b.attempt.record.lock
 	lockable := k.lockableBytes()
+	frees := slices.ContainsFunc(k.users, onlyDeletes)
 
 	req := coord.UpdateRequest{
 		Tenant:     b.tenant,
@@ -205,7 +206,7 @@ func (b *batch) startLock(k *key, to chan<- finding) {
 				return coord.Mutation{}, found
 			}
 			found.Lock = lock
-			return coord.Mutation{Lock: lock}, found
+			return coord.Mutation{Lock: lock, Frees: frees}, found
 		},
 	}
 	b.m.store.StartUpdate(b.queue.ctx, k.meter, req, func(result coord.UpdateResult, err error) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -28,7 +29,7 @@ func (b *batch) open() error {
 	if !r.open {
 		ctx, cancel := context.WithDeadline(b.ctx, b.recordDeadline())
 		defer cancel()
-		if err := b.m.open(ctx, r); err != nil {
+		if err := b.m.open(ctx, r, slices.ContainsFunc(b.members, onlyDeletes)); err != nil {
 			if errors.Is(err, context.DeadlineExceeded) && !b.expired() {
 				err = errSilent // Only the record's share of the time has passed, not the deadline of a client.
 			}
@@ -53,7 +54,7 @@ func (m *Manager) openSpare(taken *record) {
 			return
 		}
 		if !r.open {
-			r.failure = m.open(m.life, r)
+			r.failure = m.open(m.life, r, false)
 		}
 		m.pools.put(r)
 	})
@@ -99,7 +100,7 @@ func (b *batch) abandonRecord(err error) error {
 func (b *batch) commit(d *decision) (committed bool, err error) {
 	began := time.Now()
 	r := b.attempt.record
-	value := encodeCommit(r.id, d.changes)
+	value := encodeCommit(r.id, d.changes, b.m.options.ClusterVersion() >= coord.ClusterVersion9)
 	if err := b.checkCommit(d.changes, value); err != nil {
 		b.m.options.Report(context.Background(), coord.InvariantWork, err)
 		b.release(nil)
@@ -181,7 +182,8 @@ func (d *decision) spendRecord(record string) {
 // storeCommit writes an encoded commit to the attempt's record, if the record is still open for the attempt.
 func (b *batch) storeCommit(ctx context.Context, value []byte, totals commitTotals) (stored bool, err error) {
 	id := b.attempt.record.id // The function below may outlive the attempt, after which the record has another id.
-	auxiliary := !totals.addsData
+	commit := coord.Mutation{Kind: coord.MutationSet, Value: value, Auxiliary: !totals.addsData}
+	commit.Frees = slices.ContainsFunc(b.members, onlyDeletes)
 
 	result, err := b.m.store.Update(ctx, coord.Free{}, coord.UpdateRequest{
 		Tenant:     b.tenant,
@@ -193,7 +195,7 @@ func (b *batch) storeCommit(ctx context.Context, value []byte, totals commitTota
 			if held, _ := decodeEntry(&found); !held.openFor(id) {
 				return coord.Mutation{}, false
 			}
-			return coord.Mutation{Kind: coord.MutationSet, Value: value, Auxiliary: auxiliary}, true
+			return commit, true
 		},
 	})
 	stored, _ = result.Response.(bool)
@@ -250,7 +252,9 @@ func (b *batch) endAttempt() (r *record, tried []lockedKey) {
 // release ends the current attempt, if any, and unlocks the keys. changes is nil unless the attempt has committed.
 // The unlocks are queued before release returns, and so precede this coordinator's later operations on the keys.
 func (b *batch) release(changes map[string]coord.Mutation) {
-	report := b.attempt.report
+	if changes != nil {
+		b.attempt.report.send()
+	}
 	r, keys := b.endAttempt()
 	if r == nil {
 		return
@@ -262,7 +266,7 @@ func (b *batch) release(changes map[string]coord.Mutation) {
 		return
 	}
 
-	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
+	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes}
 	// The next lock of a key may share the unlock's round of Paxos, except after a claim. A claim ends only with the
 	// unlock, and would turn away a lock in the same round.
 	if !b.claims.keys {
@@ -290,9 +294,11 @@ func (b *batch) releaseInDoubt() {
 	m := b.m
 	m.background(func() {
 		changes, err := m.abort(m.life, coord.Free{}, r.tenant, r.lock)
+		if changes != nil {
+			report.send()
+		}
 		if err == nil {
-			unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
-			err = unlocks.startAll(keys).await(m.life)
+			err = m.startUnlocks(r.tenant, r.id, keys, changes).await(m.life)
 		}
 		m.recycle(r, true, err)
 	})
@@ -313,15 +319,16 @@ func (m *Manager) recycle(r *record, committed bool, unlockErr error) {
 	// Opening the record now saves the next transaction two round trips.
 	r.renew()
 	if r.failure == nil {
-		r.failure = m.open(m.life, r)
+		r.failure = m.open(m.life, r, false)
 		m.options.Report(m.life, "open a transaction record", r.failure)
 	}
 	m.pools.put(r)
 }
 
 // open stores in the transaction record that transaction r.id is in progress, and so may lock keys.
-func (m *Manager) open(ctx context.Context, r *record) (err error) {
-	next := coord.Mutation{Kind: coord.MutationSet, Value: encodeOpen(r.id), Auxiliary: true}
+// frees is coord.Mutation.Frees.
+func (m *Manager) open(ctx context.Context, r *record, frees bool) (err error) {
+	next := coord.Mutation{Kind: coord.MutationSet, Value: encodeOpen(r.id), Auxiliary: true, Frees: frees}
 	r.change, err = m.replace(ctx, r.tenant, r.key, r.finished, func(*coord.State) coord.Mutation { return next })
 	r.open = err == nil
 	return err

@@ -8,6 +8,8 @@
 // two round trips, and writes each key once. If the round does not apply, or is refused twice, it has had no effect,
 // and the transaction takes locks. coord.CommitPath lists the reasons.
 //
+// A round fetches only the values that the functions expect to need, and is repeated if they need more.
+//
 // A round also promises the keys that it only reads. If such a key was why a transaction took locks, the coordinator's
 // further readers of that key take locks at once for a while.
 //
@@ -19,6 +21,8 @@
 //  3. Commit. The coordinator runs the transaction's function, stores the changes in the transaction's record (an
 //     internal key) with one conditional operation, and responds.
 //  4. Unlock. In the background, the coordinator applies each change and removes each lock.
+//
+// The commit also fixes the version that each change will have (coord.Mutation.Name), so a receipt can keep it.
 //
 // The response takes four round trips: the commit's first phase of Paxos runs beside the check, and a lock may share
 // the round of the previous transaction's unlock (coord.Invitation).

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -16,10 +17,16 @@ import (
 //
 //	size of the key | key | kind + 16 * type | expiry | size of the value | value
 //
+// From coord.ClusterVersion9 on, a commit has stateNamed. Its changes then have what is needed for their
+// coord.Mutation.Name. The timestamp is 0 for an internal key, whose change has no name:
+//
+//	size of the coordinator's id | id | (change | timestamp | part) for each key
+//
 // Integers are unsigned varints. A new format gets new states.
 const (
 	stateOpen      = 1
 	stateCommitted = 2
+	stateNamed     = 3
 )
 
 const typeShift = 4
@@ -28,6 +35,7 @@ const typeShift = 4
 type entry struct {
 	id        coord.TransactionID
 	committed bool
+	named     bool // named is set for stateNamed.
 	changes   []byte
 }
 
@@ -35,24 +43,42 @@ var errCorrupt = fmt.Errorf("decode transaction record: %w", coord.ErrCorrupt)
 
 func encodeOpen(id coord.TransactionID) []byte { return append([]byte{stateOpen}, id[:]...) }
 
-func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation) []byte {
-	size := 1 + len(id)
+// writerOf returns the writer in the names of a transaction's changes. Vector clocks count them for the coordinator.
+func writerOf(coordinator string, id coord.TransactionID) coord.Writer {
+	return coord.Writer{ID: coordinator, Incarnation: binary.BigEndian.Uint64(id[:])}
+}
+
+// encodeCommit returns the value of a committed record. Without named, it leaves the names out, and whoever unlocks
+// from the record gives the keys other versions than the transaction has reported.
+func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation, named bool) []byte {
+	size := 1 + len(id) + coord.MaxIDBytes
+	var writer coord.Writer
 	for key, change := range changes {
-		size += len(key) + len(change.Value) + 2*binary.MaxVarintLen64
+		size += len(key) + len(change.Value) + 3*binary.MaxVarintLen64
+		writer = cmp.Or(writer, change.Name.Writer)
 	}
 
-	b := make([]byte, 0, size)
-	b = append(b, stateCommitted)
+	b := append(make([]byte, 0, size), stateCommitted)
 	b = append(b, id[:]...)
+	if named {
+		b[0] = stateNamed
+		b = appendSized(b, writer.ID)
+	}
 	for key, change := range changes {
-		b = binary.AppendUvarint(b, uint64(len(key)))
-		b = append(b, key...)
+		b = appendSized(b, key)
 		b = binary.AppendUvarint(b, uint64(change.Kind)|uint64(change.Type)<<typeShift)
 		b = binary.AppendUvarint(b, uint64(change.Expires))
-		b = binary.AppendUvarint(b, uint64(len(change.Value)))
-		b = append(b, change.Value...)
+		b = appendSized(b, change.Value)
+		if named {
+			b = binary.AppendUvarint(b, uint64(change.Name.Timestamp))
+			b = binary.AppendUvarint(b, uint64(change.Part))
+		}
 	}
 	return b
+}
+
+func appendSized[T string | []byte](b []byte, text T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(text))), text...)
 }
 
 // decodeEntry decodes the value of a transaction record. The result shares memory with the value.
@@ -67,10 +93,13 @@ func decodeEntry(record *coord.State) (entry, error) {
 		return entry{}, errCorrupt
 	}
 	state := b[0]
-	if state != stateOpen && state != stateCommitted {
+	if state < stateOpen || state > stateNamed {
 		return entry{}, errCorrupt
 	}
-	return entry{id: coord.TransactionID(b[1:]), committed: state == stateCommitted, changes: b[headerBytes:]}, nil
+	return entry{
+		id: coord.TransactionID(b[1:]), committed: state != stateOpen, named: state == stateNamed,
+		changes: b[headerBytes:],
+	}, nil
 }
 
 // decodeVersion is decodeEntry for a version of a transaction record, as a replica stores it.
@@ -88,12 +117,22 @@ func (e *entry) changesOf(id coord.TransactionID) (map[string]coord.Mutation, er
 
 	changes := map[string]coord.Mutation{}
 	d := changeDecoder{rest: e.changes}
+	var writer coord.Writer
+	if e.named {
+		writer = writerOf(string(d.bytes()), id)
+	}
 	for len(d.rest) > 0 {
 		key, change, err := d.next()
 		if err != nil {
 			return nil, err
 		}
+		if e.named {
+			d.name(&change, writer)
+		}
 		changes[key] = change
+	}
+	if d.malformed {
+		return nil, errCorrupt
 	}
 	return changes, nil
 }
@@ -124,6 +163,14 @@ func (d *changeDecoder) next() (string, coord.Mutation, error) {
 		return "", coord.Mutation{}, errCorrupt
 	}
 	return string(key), change, nil
+}
+
+// name reads the rest of a change's name.
+func (d *changeDecoder) name(change *coord.Mutation, writer coord.Writer) {
+	if timestamp := d.uvarint(); timestamp != 0 {
+		change.Name = coord.Ballot{Timestamp: int64(timestamp), Writer: writer}
+	}
+	change.Part = uint32(d.uvarint())
 }
 
 func (d *changeDecoder) uvarint() uint64 {

@@ -68,7 +68,8 @@ type outcome struct {
 	// sharedBytes is the size of the values that were fetched, and charged, for an earlier member too.
 	sharedBytes int
 
-	// The run of the function counts only if both of these are empty.
+	// The run of the function counts only if all of these are zero.
+	lacksValue  bool   // lacksValue is set if the function needs a value that the round has not fetched.
 	missing     keySet // missing has the keys that the function needs and the batch has not read or locked.
 	shortRanges ranges // shortRanges has the ranges in which the function has read beyond the span.
 }
@@ -99,6 +100,9 @@ func (b *batch) decide(now time.Time) *decision {
 		case len(o.shortRanges) > 0:
 			// The function has read beyond a scan, and may have taken the end of the scan for the end of the range.
 			o.shortRanges.lengthen()
+			return nil
+		case o.lacksValue:
+			b.rounds.fetchesAll = true
 			return nil
 		case tx.needs.previews:
 			d.rehearse(o.asPreview(), writer)
@@ -204,6 +208,7 @@ func (d *decision) get(k *key) coord.State {
 	if found.Exists && !expired {
 		visible.Exists = true
 		visible.Value = found.Value
+		visible.Unfetched = found.Unfetched
 		visible.Type = found.Type
 		visible.Expires = found.Expires
 	}
@@ -239,7 +244,7 @@ func (d *decision) run(o *outcome) {
 		o.expected = returned
 		o.err = cmp.Or(tx.refusal, o.err) // Only a run with changes lacks anything.
 	}
-	lacksData := len(o.missing) > 0 || len(o.shortRanges) > 0
+	lacksData := o.lacksValue || len(o.missing) > 0 || len(o.shortRanges) > 0
 	if o.err != nil || lacksData {
 		return
 	}
@@ -314,7 +319,7 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 	var used keySet
 	defer func() { tx.forgetUnused(used) }()
 
-	get := func(name string) (coord.State, bool) {
+	head := func(name string) (coord.State, bool) {
 		if tx.inRanges[name] {
 			used.put(name, true)
 		}
@@ -330,21 +335,44 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 		return coord.State{}, false
 	}
 
+	get := func(name string) (coord.State, bool) {
+		found, known := head(name)
+		if found.Unfetched > 0 {
+			o.lacksValue = true
+			return coord.State{}, false
+		}
+		return found, known
+	}
+
 	// Token may be called only for the request's Leases. Those are declared keys, so the batch always has them.
 	return tx.Run(coord.ReadView{
 		Now:   d.now,
 		Get:   get,
+		Head:  head,
 		Scan:  func(access *coord.RangeAccess) iter.Seq[*coord.Entry] { return b.ranges.scan(access, o) },
 		Token: func(lease string) int64 { return tokenOf(&b.key(coord.LeaseKey(lease)).state) },
 
 		InRound: b.attempt.record == nil && b.needsLocks(),
-		Place:   len(d.outcomes) + len(d.rehearsal.outcomes),
+		Place:   d.place(),
 		// Later members cannot run during the wait, and need the rest of the time to fail for the same cause.
 		WaitUntil: tx.Deadline.Add(-tx.Deadline.Sub(tx.began) / 5),
 
-		Ballot: b.rounds.ballot,
+		Ballot: func(name string) coord.Ballot { return b.ballotOf(b.key(name)) },
 		Stored: func(name string) coord.ChangeID { return b.key(name).state.Change },
 	})
+}
+
+// place is coord.ReadView.Place for the next member.
+func (d *decision) place() int { return len(d.outcomes) + len(d.rehearsal.outcomes) }
+
+// ballotOf returns the ballot after which the change of a writable key is named. With locks, that is no ballot of Paxos.
+// Its timestamp lies between those of the key's lock and its unlock, and its writer belongs to this attempt alone.
+func (b *batch) ballotOf(k *key) coord.Ballot {
+	r := b.attempt.record
+	if r == nil {
+		return b.rounds.ballot
+	}
+	return coord.Ballot{Timestamp: k.state.Ballot.Timestamp + 1, Writer: writerOf(r.owner, r.id)}
 }
 
 // fits reports whether an outcome can be a part of the decision.
@@ -383,8 +411,12 @@ func (d *decision) add(o outcome, version coord.ChangeID) {
 	}
 
 	for name, change := range o.changes {
-		d.changes[name] = change
 		k := d.b.key(name)
+		if d.b.attempt.record != nil && !coord.IsInternalKey(name) {
+			change.Name = d.b.ballotOf(k)
+			change.Part = uint32(d.place() + 1)
+		}
+		d.changes[name] = change
 		k.use.provisional = version
 		k.meter = o.member.meter
 	}
@@ -401,7 +433,7 @@ func (d *decision) addsData() bool {
 		if !coord.IsInternalKey(name) && change.Adds(before) {
 			return true
 		}
-		growth += len(change.Value) - len(before.Value)
+		growth += len(change.Value) - before.Len()
 	}
 	return growth > coord.ShortValueBytes
 }

@@ -50,18 +50,18 @@ func (k *key) lockableBytes() int {
 func (k *key) measure(found *coord.State) {
 	k.state = *found
 	k.measured = true
-	if len(found.Value) == 0 {
+	if found.Len() == 0 {
 		return
 	}
 	for _, tx := range k.users {
-		tx.grow(len(found.Value))
+		tx.grow(found.Len()) // A value that a round has left out counts too, or the limit would depend on the path.
 	}
 }
 
 // forget drops a stale state, or the key would count twice towards the members' limit of bytes.
 func (k *key) forget() {
 	for _, tx := range k.users {
-		tx.size -= len(k.state.Value)
+		tx.size -= k.state.Len()
 	}
 	k.state = coord.State{}
 	k.collected = false
@@ -71,7 +71,7 @@ func (k *key) forget() {
 // shown a large value, because many such locks at once overflow the queue of a storage node, in every retry too.
 func (b *batch) initialWindow() int {
 	for _, k := range b.keys {
-		if !k.collected && len(k.state.Value) > largeValue {
+		if !k.collected && k.state.Len() > largeValue {
 			return minWindow
 		}
 	}

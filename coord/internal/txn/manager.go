@@ -26,7 +26,7 @@ type Store interface {
 	Prepare(coord.UpdateRequest)
 	// RunRound commits a transaction in one multi-key round, or says why not.
 	RunRound(
-		ctx context.Context, meterOf func(key string) coord.Meter, tenant string, names []string,
+		ctx context.Context, meterOf func(key string) coord.Meter, tenant string, keys []coord.RoundKey,
 		options protocol.RoundOptions,
 		decide func([]coord.State, time.Time, coord.Ballot) (changes map[string]coord.Mutation, addsData bool),
 	) (protocol.MultiKeyResult, error)
@@ -56,6 +56,8 @@ type Options struct {
 
 	NodeID func() string    // NodeID returns this coordinator's id, which names its transaction records.
 	Wall   func() time.Time // Wall returns the time by the cluster's clock.
+	// ClusterVersion returns the version of the cluster, as far as this coordinator knows.
+	ClusterVersion func() coord.ClusterVersion
 	// Permit is cluster.Tenants.AwaitPermit.
 	Permit func(ctx context.Context, id string, level coord.Level, due time.Time) (cluster.Permit, error)
 	// Scan is rangescan.Scanner.Scan.

@@ -45,7 +45,6 @@ type member struct {
 	inRanges   keySet // inRanges has the keys that the member has only because a run has found them in a range.
 	undeclared int    // undeclared counts towards coord.MaxUndeclaredKeys.
 	size       int    // size is the total size of the values that were collected for the member.
-	valueBytes int    // valueBytes is the size of the largest value that the member is expected to have.
 	batchLimit int    // batchLimit is the largest number of members that the member's next batch may have.
 	slow       bool   // slow is set if the last run of the function took longer than maxDecideTime.
 	postponed  bool   // postponed is set once a batch has gone on without the member.

@@ -24,7 +24,6 @@ type unlocks struct {
 	id      coord.TransactionID
 	changes map[string]coord.Mutation
 	invites coord.Invitation
-	report  changeReport      // Only the owner of the transaction has a report.
 	results chan unlockResult // results receives the outcome of unlocking each key, and has room for all.
 	guards  []lockedKey       // guards are the changed guards, whose unlocks wait for those of all other keys.
 }
@@ -36,11 +35,9 @@ type lockedKey struct {
 }
 
 type unlockResult struct {
-	key     lockedKey
-	try     int
-	version coord.ChangeID // version is that of the key's change, or zero if it is unknown.
-	clock   coord.Clock
-	err     error
+	key lockedKey
+	try int
+	err error
 }
 
 // startUnlocks queues the removal of a transaction's locks. changes is nil unless the transaction has committed.
@@ -73,15 +70,14 @@ func changesGuard(changes map[string]coord.Mutation, key string) bool {
 func (u *unlocks) start(key lockedKey, try int) {
 	change := u.changes[key.name]
 	change.Unlock = true
-	replaced := u.report.replaced(key.name)
 	req := coord.UpdateRequest{
-		Tenant: u.tenant, Key: key.name, Locking: true, Invites: u.invites,
+		Tenant: u.tenant, Key: key.name, Locking: true, Invites: u.invites, Above: change.Name.Timestamp,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			// If the lock is gone, somebody else has unlocked the key, or a plain write has replaced the lock. Going on
 			// could undo a later write, or remove the next transaction's lock.
 			stillLocked := found.Lock != nil && found.Lock.ID == u.id
 			if !stillLocked {
-				return coord.Mutation{}, shows(&found, change, replaced)
+				return coord.Mutation{}, nil
 			}
 			return effectOn(&found, change), nil
 		},
@@ -93,7 +89,7 @@ func (u *unlocks) start(key lockedKey, try int) {
 		if neverWritten && !coord.IsInternalKey(key.name) {
 			u.m.options.Placeholder(u.tenant, key.name)
 		}
-		u.results <- unlockResult{key, try, appliedVersion(&result, err), result.Clock, err}
+		u.results <- unlockResult{key, try, err}
 	})
 }
 
@@ -110,9 +106,6 @@ func effectOn(found *coord.State, change coord.Mutation) coord.Mutation {
 // await waits for all unlocks. If any unlock has failed, await returns the last failure.
 func (u *unlocks) await(ctx context.Context) error {
 	err := u.collect(ctx, cap(u.results)-len(u.guards))
-	if committed := u.changes != nil; committed {
-		u.report.send()
-	}
 	if err != nil {
 		return err // A search that passed a guard now would overlook the key that is still locked.
 	}
@@ -133,7 +126,6 @@ func (u *unlocks) collect(ctx context.Context, remaining int) (failure error) {
 				continue
 			}
 			remaining--
-			u.report.note(result.key.name, result.version, result.clock)
 			if result.err != nil {
 				failure = fmt.Errorf("unlock for transaction %v: %w", u.id, result.err)
 			}

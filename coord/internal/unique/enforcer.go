@@ -46,6 +46,9 @@ func (e *Enforcer) Transact(
 	t.ranges = req.Ranges
 	req.Run = t.run
 	req.MayLack = slices.ContainsFunc(req.Writes, func(key string) bool { return e.covers(req.Tenant, key) })
+	if req.MayLack {
+		req.HeadSuffices = nil // The old value shows what a change frees.
+	}
 	return e.Manager.Transact(ctx, m, req)
 }
 

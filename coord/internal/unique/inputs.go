@@ -52,6 +52,7 @@ func (t *transaction) show(view coord.ReadView) (shown coord.ReadView, read map[
 		read[key] = true
 		return view.Get(key)
 	}
+	shown.Head = shown.Get
 	return shown, read
 }
 

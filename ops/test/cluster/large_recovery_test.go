@@ -52,8 +52,8 @@ func (n behindLink) Do(call *coord.Call) {
 
 const photos = 16
 
-// photo is too large to come with the promises for all photos.
-var photo = strings.Repeat("p", coord.RoundValueBytes(photos)+1)
+// photo is too large to come with a promise.
+var photo = strings.Repeat("p", coord.MaxRoundValueBytes+1)
 
 // leaveStalePromise gives n1 a promise for keys that get large values on n2 and n3 afterwards. It then cuts n3 off, so
 // that a recovery must bring all values from n2 to n1. That takes several write timeouts.

@@ -53,8 +53,9 @@ var appliedScenarios = []scenario{
 		reports := beforeOwnUnlock(w, func() { w.expectValues(values{"x": "9"}) })
 		w.expectReport(reports, w.versionOfX())
 	}},
-	{"the version of a later write is not reported", nil, func(w *world) {
-		w.expectReport(beforeOwnUnlock(w, func() { w.b.put("x", "later") }), coord.ChangeID{})
+	{"a write that replaces the lock has a later version than the reported one", nil, func(w *world) {
+		reported := <-beforeOwnUnlock(w, func() { w.b.put("x", "later") })
+		expect(w, "the write is later", reported.Timestamp != 0 && reported.Timestamp < w.versionOfX().Timestamp, true)
 	}},
 	{"a commit in doubt is reported once it is found", nil, func(w *world) {
 		req, reports := reportingX()

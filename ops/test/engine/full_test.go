@@ -117,6 +117,21 @@ var fullDiskScenarios = []scenario{
 			}})
 		w.expectValues(values{"x": "", "y": "", "z": "", "c": "", "list": "a"})
 	}},
+	{"disks whose reserve is nearly used up take a request that only deletes", nil, func(w *world) {
+		w.a.put("z", "10")
+		w.fill(0.2)
+		deletion := keyed(writing(values{"x": "", "y": ""}), "once")
+		_, err := w.a.transact(deletion)
+		w.expectFull("a transaction that may store data", err)
+
+		deletion.OnlyDeletes = true
+		w.a.mustTransact(deletion)
+		conditional := stampedAppend("z")
+		conditional.Update = setting("z", coord.Mutation{Kind: coord.MutationDelete}).Update
+		conditional.OnlyDeletes = true
+		w.Must(w.a.update(conditional))
+		w.expectValues(values{"x": "", "y": "", "z": ""})
+	}},
 	{"full disks reject new data", nil, func(w *world) {
 		w.a.put("long", strings.Repeat("v", 2*coord.ShortValueBytes))
 		w.Must(w.a.update(setting("list", list("abc"))))

@@ -7,7 +7,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// With locks, only the unlock chooses the version that a stamped write returns. So the receipt cannot keep it.
+// With locks, the receipt is written before the unlock stores the version that a write returns.
 func TestSingle_VersionsOfCommitsWithLocks(t *testing.T) {
 	t.Parallel()
 	for _, s := range lockedVersionScenarios {
@@ -26,13 +26,45 @@ var lockedVersionScenarios = []scenario{
 			expect(w, "the vector clock", retry.Clock.String(), first.Clock.String())
 		}
 	}},
-	{withStamps + "a retry does not get the version of a later write of the same value", nil, func(w *world) {
+	{withStamps + "a retry gets the first version after later writes", nil, func(w *world) {
 		req := w.newAppend("x")
-		w.a.mustChange(req)
+		first := w.a.mustChange(req)
+		w.expectValues(values{"x": "10+"})
+		expect(w, "the version of the key", w.versionOfX(), first.Change)
+
 		w.Must(w.b.update(rewriting("x")))
-		expect(w, "the version is the later one", w.b.mustChange(req).Change == w.versionOfX(), false)
+		expect(w, "the version after an update", w.b.mustChange(req).Change, first.Change)
 		w.b.put("x", "10+")
-		expect(w, "the version is that of the put", w.b.mustChange(req).Change == w.versionOfX(), false)
+		retry := w.b.mustChange(req)
+		expect(w, "the version after a put", retry.Change, first.Change)
+		expect(w, "the vector clock", retry.Clock.String(), first.Clock.String())
+	}},
+	{withStamps + "another coordinator's unlock stores the version and the vector clock", nil, func(w *world) {
+		req := w.newAppend("x")
+		update := req.Update
+		req.Update = func(found coord.State, now time.Time) (coord.Mutation, any) {
+			w.a.hold(on("x", coord.CallPrepare))
+			return update(found, now)
+		}
+		first := w.a.mustChange(req)
+		found, err := w.b.read("x", coord.Quorum, time.Minute)
+		w.Must(err)
+		expect(w, "the version", found.Change, first.Change)
+		expect(w, "the vector clock", found.Clock.String(), first.Clock.String())
+		w.a.heal()
+	}},
+	{"a retry with the caller's own key gets the first version under a unique index", nil, func(w *world) {
+		w.declare()
+		req := appending("user/1")
+		req.Update = func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationSet, Value: []byte(named(1))}, nil
+		}
+		req.IdempotencyKey = "once"
+		req.Encode = func(any) []byte { return []byte{} }
+		req.Decode = func([]byte) (any, error) { return nil, nil }
+		first := w.a.mustChange(req)
+		w.Must(w.b.writeUser(putting("user/1", 2)))
+		expect(w, "the version", w.b.mustChange(req).Change, first.Change)
 	}},
 	{withStamps + "a retry does not get the version of a later write in its commit", nil, func(w *world) {
 		var requests []coord.UpdateRequest
@@ -55,21 +87,6 @@ var lockedVersionScenarios = []scenario{
 			}
 		}
 		expect(w, "the retries with the key's version", current, 1)
-	}},
-	{withStamps + "a slow unlock does not get the version of a later write of the same value", nil, func(w *world) {
-		req := w.newAppend("x")
-		update := req.Update
-		held := make(chan *rule, 1)
-		req.Update = func(found coord.State, now time.Time) (coord.Mutation, any) {
-			held <- w.a.hold(on("x", coord.CallPrepare))
-			return update(found, now)
-		}
-		first := start(w, func() coord.UpdateResult { return w.a.mustChange(req) })
-		unlock := <-held
-		unlock.await()
-		w.Must(w.b.update(rewriting("x")))
-		unlock.lift()
-		expect(w, "the version is the later one", first().Change == w.versionOfX(), false)
 	}},
 }
 

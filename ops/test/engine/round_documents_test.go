@@ -41,7 +41,7 @@ func (w *world) expectRoundsBesideSmall(req request) (wasted int) {
 	return len(rounds()) - int(stats.Commits)
 }
 
-// documentScenarios are about values that only a round with few keys can carry.
+// documentScenarios are about values that are much longer than most.
 var documentScenarios = []scenario{
 	{"an update of a document takes one round", nil, func(w *world) {
 		w.expectPath(w.a, updating("x", document("a")), coord.PathOneRound)
@@ -53,13 +53,13 @@ var documentScenarios = []scenario{
 		w.b.put("x", document("a"))
 		expect(w, "wasted rounds", w.expectRoundsBesideSmall(updating("x", document("b"))), 0)
 	}},
-	{"a stored document splits its batch", nil, func(w *world) {
+	{"a stored document shares the round of small values", nil, func(w *world) {
 		w.b.put("x", document("a"))
-		expect(w, "wasted rounds", w.expectRoundsBesideSmall(updating("x", "short")), 1)
+		expect(w, "wasted rounds", w.expectRoundsBesideSmall(updating("x", "short")), 0)
 		w.expectValues(values{"x": "short"})
 	}},
-	{"a computed document splits its batch", nil, func(w *world) {
-		expect(w, "wasted rounds", w.expectRoundsBesideSmall(writing(values{"x": document("a")})), 1)
+	{"a computed document shares the round of small values", nil, func(w *world) {
+		expect(w, "wasted rounds", w.expectRoundsBesideSmall(writing(values{"x": document("a")})), 0)
 		expect(w, "the document is stored", w.b.get("x") == document("a"), true)
 	}},
 	{"a document is recovered with its receipt after the coordinator's crash", nil, func(w *world) {

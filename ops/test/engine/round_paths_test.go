@@ -74,12 +74,6 @@ func (r unscannable) Ask(ctx context.Context, h coord.Header, req coord.NodeRequ
 	return r.Replica.Ask(ctx, h, req)
 }
 
-var (
-	// halfRound is the longest value in a round of two keys.
-	halfRound  = strings.Repeat("v", 128<<10)
-	largeValue = halfRound + "v"
-)
-
 func TestTxn_AlwaysLockPreventsRounds(t *testing.T) {
 	t.Parallel()
 	s := scenario{"only x, so that all keys share their replicas", nil, func(w *world) {
@@ -88,6 +82,29 @@ func TestTxn_AlwaysLockPreventsRounds(t *testing.T) {
 		expect(w, "rounds", len(rounds()), 0)
 	}}
 	s.run(t, s.name, withLocks)
+}
+
+func TestTxn_RoundsKeepToTheFormerLimitsUntilTheUpgradeIsFinished(t *testing.T) {
+	t.Parallel()
+	cluster.Run(t, cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
+		pathOf := func(changes values) string {
+			req := writing(changes)
+			req.Trace = new(coord.Trace)
+			_, err := c.Engine().Transactions.Transact(c.Context(), coord.Free{}, req)
+			c.Must(err)
+			time.Sleep(moment) // The keys are unlocked.
+			return pathIn(req.Trace)
+		}
+		paths := func() string {
+			return pathOf(numbered(102, "v")) + " " + pathOf(numbered(103, "v")) + " " +
+				pathOf(values{"x": roundValue, "y": "1"})
+		}
+		before := paths()
+		c.FinishUpgrade()
+		if got := before + ", " + paths(); got != "one_round many_keys large_value, one_round one_round one_round" {
+			c.Errorf("the paths before and after the finish are %s", got)
+		}
+	})
 }
 
 // pathScenarios give a transaction each other reason to take locks.
@@ -109,20 +126,9 @@ var pathScenarios = []scenario{
 	{"a range needs locks", nil, func(w *world) {
 		w.expectPath(w.a, booking("d/1"), coord.PathRanges)
 	}},
-	{"too many keys need locks, and the receipt is one of them", nil, func(w *world) {
-		most := numbered(coord.MaxRoundKeys, "v")
-		w.expectPath(w.a, writing(most), coord.PathOneRound)
-		w.expectPath(w.a, keyed(writing(most), "once"), coord.PathManyKeys)
-
-		discovering := writing(most)
-		discovering.Run = cluster.Transaction(nil, nil, func(values) values { return values{"x": "v"} }).Run
-		w.expectPath(w.a, discovering, coord.PathManyKeys)
-		w.expectValues(values{"x": "v"})
-	}},
 	{"a large value needs locks, before and after", nil, func(w *world) {
-		w.expectPath(w.a, writing(values{"z": halfRound + halfRound}), coord.PathOneRound)
-		w.expectPath(w.a, writing(values{"x": halfRound}), coord.PathOneRound)
-		w.expectPath(w.a, writing(values{"x": halfRound, "y": "1"}), coord.PathOneRound)
+		w.expectPath(w.a, writing(values{"x": roundValue}), coord.PathOneRound)
+		w.expectPath(w.a, writing(values{"x": roundValue, "y": "1"}), coord.PathOneRound)
 		w.expectPath(w.a, writing(values{"x": largeValue, "y": "2"}), coord.PathLargeValue)
 		found := w.expectPath(w.a, writing(values{"x": "short", "y": "3"}), coord.PathLargeValue)
 		expect(w, "the transaction has found both values", maps.Equal(found, values{"x": largeValue, "y": "2"}), true)

@@ -288,7 +288,7 @@ var roundRecoveryScenarios = []scenario{
 		w.b.Route(w.Node("n2")).Set(cluster.Rejected)
 		w.expectValues(values{"x": "longer", "created": "new"})
 	}},
-	{"a recovery fetches the large values that have passed a stale promise", nil, func(w *world) {
+	{"a recovery fetches the large values that it finds on a minority", nil, func(w *world) {
 		large := values{"x": strings.Repeat("x", 100*coord.ShortValueBytes), "y": largeValue}
 		stale := w.Node("n1")
 		rejectAt(stale, ofKind(coord.CallReleaseKeys))
@@ -304,13 +304,13 @@ var roundRecoveryScenarios = []scenario{
 		time.Sleep(coord.MinPromiseHold)
 		tenant, err := w.a.Engine().Tenants.Tenant(w.Context(), cluster.Tenant)
 		w.Must(err)
+		w.a.Route(w.Node("n3")).Set(cluster.Rejected)
 		keys := []coord.RoundKey{{Token: w.Token("y"), Key: "y"}}
 		w.Must(w.a.Engine().KV.Recover(w.Context(), w.a.Engine().Cluster.View(), &tenant, keys))
 		time.Sleep(moment)
 		w.expectFree()
 
 		w.a.Route(w.Node("n2")).Set(cluster.Rejected)
-		w.a.Route(w.Node("n3")).Set(cluster.Rejected)
 		for key, value := range large {
 			found, err := w.a.read(key, coord.One, time.Second)
 			w.Must(err)

@@ -15,7 +15,7 @@ func TestUnique_CallersThatExtendOneKeyNeedFewSearches(t *testing.T) {
 		onA, onB int
 		most     float64 // most limits the searches for each write.
 	}{
-		{"one coordinator", 40, 0, 1},
+		{"one coordinator", 40, 0, 1.25},
 		{"two coordinators", 20, 20, 3},
 	}
 	onBothPaths(t, func(t *testing.T, p path) {

@@ -38,7 +38,7 @@ var (
 		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
 	scenariosInOneRound = slices.Concat(
 		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, expiryScenarios, rivalScenarios(),
-		documentScenarios)
+		documentScenarios, largeRoundScenarios)
 )
 
 func TestTxn_ScenariosInOneRound(t *testing.T) {
@@ -58,6 +58,8 @@ func TestReceipt_Scenarios(t *testing.T)         { runScenarios(t, recordScenari
 // longScenarios are the names of those that take a second or more.
 var longScenarios = []string{
 	"too large values",
+	"the largest transaction commits in one round, with its receipt",
+	"a recovery leaves the large values of a majority alone",
 	"keys that have left a range stop counting",
 	"the largest transaction succeeds among writers",
 	withStamps + "a counter stays exact through kills, a migration, and clocks a minute apart",

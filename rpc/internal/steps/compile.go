@@ -21,6 +21,9 @@ func (p *Program) compile(req *pb.TransactRequest) (err error) {
 	}
 	p.Reads = make([]string, 0, len(req.Compare))
 	p.Writes = make([]string, 0, len(req.Then))
+	p.valued = map[string]bool{}
+	p.HeadSuffices = func(key string) bool { return !p.valued[key] }
+	p.OnlyDeletes = true
 	p.compare = make([]comparison, len(req.Compare))
 	for i, m := range req.Compare {
 		holds, err := p.compileComparison(m)
@@ -47,8 +50,19 @@ func (p *Program) compileComparison(m *pb.Comparison) (comparison, error) {
 	}
 	p.Reads = append(p.Reads, m.Key)
 	p.Bytes += len(m.GetValue())
+	_, comparesValue := m.Test.(*pb.Comparison_Value)
+	read := p.reader(m.Key, comparesValue)
 	holds, err := compileTest(m)
-	return func(x *execution) bool { return holds(new(x.keys.Get(m.Key))) }, cmp.Or(err, check.Key(m.Key, false))
+	return func(x *execution) bool { return holds(new(read(x.keys, m.Key))) }, cmp.Or(err, check.Key(m.Key, false))
+}
+
+// reader returns how a comparison or a step reads its key, and notes whether that needs the value.
+func (p *Program) reader(key string, needsValue bool) func(*coord.Draft, string) coord.State {
+	if !needsValue {
+		return (*coord.Draft).Head
+	}
+	p.valued[key] = true
+	return (*coord.Draft).Get
 }
 
 func (p *Program) compileLeaseComparison(m *pb.Comparison) (comparison, error) {
@@ -96,8 +110,10 @@ func (p *Program) compileStep(m *pb.Step) (step, error) {
 	if update != nil {
 		p.Writes = append(p.Writes, m.Key)
 		p.Bytes += len(m.Value) + len(m.Patch)
+		p.OnlyDeletes = p.OnlyDeletes && m.Kind == pb.Step_KIND_DELETE
+		read := p.reader(m.Key, m.Kind != pb.Step_KIND_WRITE && m.Kind != pb.Step_KIND_DELETE)
 		return func(x *execution, result *pb.StepResult) error {
-			err := x.update(m.Key, update, result)
+			err := x.update(m.Key, read(x.keys, m.Key), update, result)
 			if err == nil && m.Returning {
 				x.returnPatched(m.Key, result)
 			}
@@ -106,6 +122,7 @@ func (p *Program) compileStep(m *pb.Step) (step, error) {
 	}
 	p.Reads = append(p.Reads, m.Key)
 	p.Versions = append(p.Versions, m.Key)
+	p.valued[m.Key] = true
 	return func(x *execution, result *pb.StepResult) error {
 		x.read(m.Key, result)
 		return nil

@@ -237,7 +237,7 @@ type Code int32
 
 const (
 	Code_CODE_OK          Code = 0
-	Code_CODE_LARGE_VALUE Code = 5 // the value is large: repeat the read on the stream for large values, with accept_large
+	Code_CODE_LARGE_VALUE Code = 5 // the value is large: repeat the operation on the stream for large values
 )
 
 // Enum value maps for Code.
@@ -601,7 +601,7 @@ type Operation struct {
 	// Of a head or read: claims the key for a request that began at this time. Absent: no claim.
 	Claim     int64  `protobuf:"fixed64,19,opt,name=claim,proto3" json:"claim,omitempty"`
 	Exclusive bool   `protobuf:"varint,20,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the claim is that of a transaction
-	Reserve   uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`     // why an apply may use the reserve of a full disk: 1 for a deletion, 2 for a read
+	Reserve   uint32 `protobuf:"varint,21,opt,name=reserve,proto3" json:"reserve,omitempty"`     // why an apply may use the reserve of a full disk: as coord.Reserve
 	Snapshot  uint64 `protobuf:"fixed64,22,opt,name=snapshot,proto3" json:"snapshot,omitempty"`  // A head or read with a snapshot reads from that snapshot.
 	Scan      []byte `protobuf:"bytes,23,opt,name=scan,proto3" json:"scan,omitempty"`            // of a scan: an encoded ScanRequest, which takes the place of all fields but id, kind and timeout_ms
 	// These are the fields of a coord.Round. The version is the round's ballot, key and token are left out, and hold_us
@@ -871,7 +871,8 @@ type RoundKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
 	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Version       *Version               `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"` // only in an accept, if the key changes
+	Version       *Version               `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`                    // only in an accept, if the key changes
+	HeadOnly      bool                   `protobuf:"varint,4,opt,name=head_only,json=headOnly,proto3" json:"head_only,omitempty"` // only in a prepare: the report may lack the value
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -927,6 +928,13 @@ func (x *RoundKey) GetVersion() *Version {
 	return nil
 }
 
+func (x *RoundKey) GetHeadOnly() bool {
+	if x != nil {
+		return x.HeadOnly
+	}
+	return false
+}
+
 // KeyReport describes one key of a multi-key round. The fields are those of the Reply to a prepare.
 type KeyReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -934,6 +942,7 @@ type KeyReport struct {
 	Valued        bool                   `protobuf:"varint,2,opt,name=valued,proto3" json:"valued,omitempty"`
 	Age           int64                  `protobuf:"varint,3,opt,name=age,proto3" json:"age,omitempty"`
 	Undecided     int64                  `protobuf:"fixed64,4,opt,name=undecided,proto3" json:"undecided,omitempty"`
+	Size          uint32                 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"` // of the value, even if held lacks it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -996,6 +1005,13 @@ func (x *KeyReport) GetUndecided() int64 {
 	return 0
 }
 
+func (x *KeyReport) GetSize() uint32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
 type Reply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Id     uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the operation
@@ -1017,6 +1033,7 @@ type Reply struct {
 	Failure        *Failure         `protobuf:"bytes,21,opt,name=failure,proto3" json:"failure,omitempty"`
 	Omitted        bool             `protobuf:"varint,22,opt,name=omitted,proto3" json:"omitted,omitempty"`                                    // of a read: held lacks its value, because of max_value
 	Admitted       bool             `protobuf:"varint,23,opt,name=admitted,proto3" json:"admitted,omitempty"`                                  // of a prepare: the node has admitted the version of asks_hash, or one that descends from it
+	Promised       int64            `protobuf:"fixed64,24,opt,name=promised,proto3" json:"promised,omitempty"`                                 // with promise: the timestamp of its ballot
 	CatalogSummary *CatalogResponse `protobuf:"bytes,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // only uuid, stamp and checksum, as of after the operation has arrived
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1162,6 +1179,13 @@ func (x *Reply) GetAdmitted() bool {
 		return x.Admitted
 	}
 	return false
+}
+
+func (x *Reply) GetPromised() int64 {
+	if x != nil {
+		return x.Promised
+	}
+	return 0
 }
 
 func (x *Reply) GetCatalogSummary() *CatalogResponse {
@@ -5527,7 +5551,8 @@ func (x *OpenPromisesResponse) GetOverdue() []*PromisedKeys {
 type PromisedKeys struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
-	Keys          []*RoundKey            `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"` // only the first ones, if they are very many
+	Keys          []*RoundKey            `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`             // only the first ones, if they are very many
+	Timestamp     int64                  `protobuf:"fixed64,3,opt,name=timestamp,proto3" json:"timestamp,omitempty"` // of the ballot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5574,6 +5599,13 @@ func (x *PromisedKeys) GetKeys() []*RoundKey {
 		return x.Keys
 	}
 	return nil
+}
+
+func (x *PromisedKeys) GetTimestamp() int64 {
+	if x != nil {
+		return x.Timestamp
+	}
+	return 0
 }
 
 type ClearRequest struct {
@@ -6528,16 +6560,18 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\tmax_value\x18\x1c \x01(\rR\bmaxValue\x12%\n" +
 	"\x0easks_timestamp\x18\x1d \x01(\x10R\rasksTimestamp\x12\x1b\n" +
 	"\tasks_hash\x18\x1e \x01(\x06R\basksHash\x12'\n" +
-	"\x0fcatalog_summary\x18F \x01(\bR\x0ecatalogSummary\"h\n" +
+	"\x0fcatalog_summary\x18F \x01(\bR\x0ecatalogSummary\"\x85\x01\n" +
 	"\bRoundKey\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x124\n" +
-	"\aversion\x18\x03 \x01(\v2\x1a.pairdb.storage.v1.VersionR\aversion\"\x83\x01\n" +
+	"\aversion\x18\x03 \x01(\v2\x1a.pairdb.storage.v1.VersionR\aversion\x12\x1b\n" +
+	"\thead_only\x18\x04 \x01(\bR\bheadOnly\"\x97\x01\n" +
 	"\tKeyReport\x12.\n" +
 	"\x04held\x18\x01 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04held\x12\x16\n" +
 	"\x06valued\x18\x02 \x01(\bR\x06valued\x12\x10\n" +
 	"\x03age\x18\x03 \x01(\x03R\x03age\x12\x1c\n" +
-	"\tundecided\x18\x04 \x01(\x10R\tundecided\"\xc3\x05\n" +
+	"\tundecided\x18\x04 \x01(\x10R\tundecided\x12\x12\n" +
+	"\x04size\x18\x05 \x01(\rR\x04size\"\xdf\x05\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12.\n" +
@@ -6555,7 +6589,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\areports\x18\x11 \x03(\v2\x1c.pairdb.storage.v1.KeyReportR\areports\x124\n" +
 	"\afailure\x18\x15 \x01(\v2\x1a.pairdb.storage.v1.FailureR\afailure\x12\x18\n" +
 	"\aomitted\x18\x16 \x01(\bR\aomitted\x12\x1a\n" +
-	"\badmitted\x18\x17 \x01(\bR\badmitted\x12K\n" +
+	"\badmitted\x18\x17 \x01(\bR\badmitted\x12\x1a\n" +
+	"\bpromised\x18\x18 \x01(\x10R\bpromised\x12K\n" +
 	"\x0fcatalog_summary\x18F \x01(\v2\".pairdb.storage.v1.CatalogResponseR\x0ecatalogSummaryJ\x04\b\x03\x10\x04J\x04\b\x05\x10\x06J\x04\b\t\x10\n" +
 	"J\x04\b\n" +
 	"\x10\vJ\x04\b\x12\x10\x13J\x04\b\x13\x10\x14J\x04\b\x14\x10\x15R\x04textR\x05epochR\x05aboveR\x04busyR\aoverdueR\tkey_indexR\amissing\"\x87\x01\n" +
@@ -6955,10 +6990,11 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"refuse_for\x18\x03 \x01(\x03R\trefuseFor\"z\n" +
 	"\x14OpenPromisesResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count\x129\n" +
-	"\aoverdue\x18\x02 \x03(\v2\x1f.pairdb.storage.v1.PromisedKeysR\aoverdueJ\x04\b\x03\x10\x04R\vstale_epoch\"[\n" +
+	"\aoverdue\x18\x02 \x03(\v2\x1f.pairdb.storage.v1.PromisedKeysR\aoverdueJ\x04\b\x03\x10\x04R\vstale_epoch\"y\n" +
 	"\fPromisedKeys\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12/\n" +
-	"\x04keys\x18\x02 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\x04keys\"8\n" +
+	"\x04keys\x18\x02 \x03(\v2\x1b.pairdb.storage.v1.RoundKeyR\x04keys\x12\x1c\n" +
+	"\ttimestamp\x18\x03 \x01(\x10R\ttimestamp\"8\n" +
 	"\fClearRequest\x12\x14\n" +
 	"\x05below\x18\x01 \x01(\x04R\x05below\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\tR\x04uuid\")\n" +

@@ -96,8 +96,9 @@ func (m *Monitor) Check() error { return m.shortage(m.minFree) }
 //	free space              admitted
 //	the reserve             new data
 //	a quarter               locks, transaction records, smaller collections, tombstones of keys that the node lacks
-//	an eighth               unlocks, and versions that a read needs
-//	enough for one commit   tombstones of existing keys, drops, and the prepares that deletions begin with
+//	an eighth               versions that a read needs, and an unlock that sets the next lock
+//	a 32nd                  the locks of a request that only deletes
+//	enough for one commit   the rest of such a request, unlocks, tombstones of existing keys, drops, and prepares
 func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
 	v := &call.Version
 	keep := m.minFree
@@ -105,6 +106,10 @@ func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
 	switch empty := v.Tombstone || v.Stripped; {
 	case call.Kind != coord.CallApply, empty && (held == nil || held.Exists()):
 		keep = 0
+	case call.Reserve == coord.ReserveToFree && v.Lock == nil:
+		keep = 0
+	case call.Reserve == coord.ReserveToFree:
+		keep /= 32
 	case call.Reserve == coord.ReserveForRead, deletes && (held == nil || held.Lock != nil):
 		keep /= 8
 	case deletes, empty:
@@ -113,11 +118,11 @@ func (m *Monitor) Admit(call *coord.Call, held *coord.Head) error {
 	return m.shortage(min(m.minFree, keep+smallBytes+uint64(len(v.Value))))
 }
 
-// AdmitRound is Admit for the prepare or accept of a multi-key round. A transaction gets no promise once new data is
-// rejected, and takes locks instead. Each version of its accept must still pass Admit. A recovery may use the whole
-// reserve, because its keys cannot even be deleted before it has ended.
+// AdmitRound is Admit for the prepare or accept of a multi-key round. Unless it only deletes, a transaction gets no
+// promise once new data is rejected, and takes locks instead. Each version of its accept must still pass Admit.
+// A recovery may use the whole reserve, because its keys cannot even be deleted before it has ended.
 func (m *Monitor) AdmitRound(call *coord.Call) error {
-	if !call.Round.Recovers {
+	if !call.Round.Recovers && call.Reserve != coord.ReserveToFree {
 		if call.Kind == coord.CallPrepareKeys {
 			return m.Check()
 		}

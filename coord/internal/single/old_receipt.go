@@ -10,19 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// If locks commit a write, the unlock chooses its version, when the receipt is written already.
-
-// awaitVersion returns the version that this attempt's unlock has chosen, or zero if it is unknown.
-func awaitVersion(ctx context.Context, unlocked <-chan version, deadline time.Time) version {
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
-	select {
-	case v := <-unlocked:
-		return v
-	case <-ctx.Done():
-		return version{}
-	}
-}
+// A receipt from before coord.ClusterVersion9 may lack the version of a write that locks have committed.
 
 // findVersion returns the version that an earlier attempt's unlock has chosen, or zero unless the key still has it.
 func (x *Writer) findVersion(ctx context.Context, w *Write, stored *outcome, deadline time.Time) version {
