@@ -576,7 +576,8 @@ func promiseSurvives(c *replicaCase) {
 	for range 2 {
 		c.r = c.suite.Reopen(c.t, c.r)
 		c.wantPromise(coord.PromiseOverdue, "a", "b")
-		if got := c.wantOpen(1); !reflect.DeepEqual(got, []coord.PromisedKeys{{Keyspace: "t", Keys: kept.Keys}}) {
+		want := []coord.PromisedKeys{{Keyspace: "t", Keys: kept.Keys, Timestamp: kept.ballot.Timestamp}}
+		if got := c.wantOpen(1); !reflect.DeepEqual(got, want) {
 			c.t.Errorf("got the overdue promises %+v", got)
 		}
 	}

@@ -79,6 +79,15 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 	})
 }
 
+// TestRandomFaultsWithLargeRounds has transactions of over a hundred keys, beside small ones.
+func TestRandomFaultsWithLargeRounds(t *testing.T) {
+	eachRun(t, func(run *randomRun) {
+		mostlyTogether(run)
+		run.rounds = 3
+		run.lateAttempts = false // The workloads have few stamps.
+	}, largeRounds, cluster.LoneTransactions())
+}
+
 // TestRandomFaultsWithPartitions has more nodes than a partition has replicas. Half of the runs partition by tag.
 func TestRandomFaultsWithPartitions(t *testing.T) {
 	eachRun(t, withPartitions, cluster.Tags(), cluster.Listings(18), cluster.Ranges(), cluster.Registers(2, 9),
