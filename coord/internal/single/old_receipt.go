@@ -10,9 +10,9 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// A receipt from before coord.ClusterVersion9 may lack the version of a write that locks have committed.
+// Before coord.ClusterVersion9, the unlock chooses the version of a write that locks commit, after its receipt.
 
-// findVersion returns the version that an earlier attempt's unlock has chosen, or zero unless the key still has it.
+// findVersion returns the version that the write's unlock has chosen, or zero unless the key still has it.
 func (x *Writer) findVersion(ctx context.Context, w *Write, stored *outcome, deadline time.Time) version {
 	replaced := stored.change
 	result, err := x.PlainUpdate(ctx, w.Meter, coord.UpdateRequest{

@@ -29,13 +29,14 @@ type Write struct {
 
 	// bare is set if the receipt must not keep the version, because the previous release could not read it then.
 	bare    bool
+	blind   bool // blind is set for an unconditional put or delete, which needs no old value.
 	deletes bool // deletes is set for an unconditional delete.
 	put     *put // put is nil unless the request names a version.
 }
 
 // AsUpdate returns the Write for a put or delete.
 func AsUpdate(m coord.Meter, req *coord.WriteRequest) *Write {
-	w := &Write{Meter: m, Rejection: req.Rejection, deletes: req.Delete}
+	w := &Write{Meter: m, Rejection: req.Rejection, deletes: req.Delete, blind: true}
 	w.UpdateRequest = coord.UpdateRequest{
 		Tenant: req.Tenant, Key: req.Key, Cost: len(req.Value), Deadline: req.Deadline, Trace: req.Trace,
 		Level: req.Level, OnlyDeletes: req.Delete,
@@ -169,6 +170,9 @@ func (w *Write) transaction(tenant string) coord.TransactionRequest {
 		// A delete nearly always frees a unique value, and so is spared the round that would find that out.
 		TakesLocks: w.deletes && w.Covered,
 	}
+	if w.blind {
+		req.HeadSuffices = func(string) bool { return true }
+	}
 	if w.IdempotencyKey != "" {
 		req.IdempotencyKey = w.ReceiptName()
 	}
@@ -190,7 +194,14 @@ func (w *Write) ReceiptName() string {
 func (w *Write) run(
 	ctx context.Context, tenant *coord.Tenant, view coord.ReadView,
 ) (map[string]coord.Mutation, any, error) {
-	found, _ := view.Get(w.Key) // The key is declared.
+	read := view.Get
+	if w.blind {
+		read = view.Head
+	}
+	found, known := read(w.Key)
+	if !known {
+		return nil, nil, nil // The engine fetches the value, and runs the function again.
+	}
 	if w.put != nil {
 		done, err := w.put.judge(&found, &tenant.Undone, view.Now)
 		if err != nil {
@@ -220,6 +231,9 @@ func (w *Write) run(
 		}
 	case change.Kind == coord.MutationDelete && found.Change == coord.ChangeID{}:
 		// The deletion of a key that was never written stores no version.
+	case view.Ballot(w.Key).Timestamp == 0:
+		o.change = view.Stored(w.Key)
+		o.content = contentOf(change.State())
 	default:
 		// A later write may share the commit. With the same version, this client could replace that write unseen.
 		change.Part = uint32(view.Place + 1)

@@ -41,11 +41,34 @@ func (d *decision) newChangeReport() (report changeReport) {
 	// Only the last change of a key is stored.
 	for name, i := range last {
 		k := d.b.key(name)
-		if change := d.changes[name]; effectOn(&k.state, change).Kind != coord.MutationNone {
-			report[i].version, report[i].clock = k.state.Next(d.b.ballotOf(k), change.Part)
+		change := d.changes[name]
+		if ballot := d.b.ballotOf(k); ballot.Timestamp != 0 && effectOn(&k.state, change).Kind != coord.MutationNone {
+			report[i].version, report[i].clock = k.state.Next(ballot, change.Part)
 		}
 	}
 	return report
+}
+
+// sendReport sends the report of an attempt that has committed, or returns it if only the unlocks can complete it.
+func (a *attempt) sendReport(committed bool) (incomplete changeReport) {
+	switch {
+	case !committed:
+	case a.named:
+		a.report.send()
+	default:
+		return a.report
+	}
+	return nil
+}
+
+// complete adds the versions that the owner's unlocks have chosen. Each is that of the key's last change alone.
+func (r changeReport) complete(chosen map[string]coord.UpdateResult) {
+	for i := range slices.Backward(r) {
+		result := chosen[r[i].key]
+		r[i].version = result.Change
+		r[i].clock = result.Clock
+		delete(chosen, r[i].key)
+	}
 }
 
 func (r changeReport) send() {

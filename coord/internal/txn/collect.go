@@ -211,6 +211,7 @@ func (b *batch) startLock(k *key, to chan<- finding) {
 	}
 	b.m.store.StartUpdate(b.queue.ctx, k.meter, req, func(result coord.UpdateResult, err error) {
 		state, _ := result.Response.(coord.State)
+		state.Clock = result.Clock // It also counts a change that has shared the lock's round of Paxos.
 		to <- finding{k, state, err}
 	})
 }

@@ -24,6 +24,7 @@ func (b *batch) open() error {
 	}
 	b.m.count(&b.m.stats.Attempts, 1)
 	b.attempt.record = r
+	b.attempt.named = b.m.options.ClusterVersion() >= coord.ClusterVersion9
 
 	// Anybody may remove a lock whose record is not open, so a new or failed record must be opened first.
 	if !r.open {
@@ -100,7 +101,7 @@ func (b *batch) abandonRecord(err error) error {
 func (b *batch) commit(d *decision) (committed bool, err error) {
 	began := time.Now()
 	r := b.attempt.record
-	value := encodeCommit(r.id, d.changes, b.m.options.ClusterVersion() >= coord.ClusterVersion9)
+	value := encodeCommit(r.id, d.changes, b.attempt.named)
 	if err := b.checkCommit(d.changes, value); err != nil {
 		b.m.options.Report(context.Background(), coord.InvariantWork, err)
 		b.release(nil)
@@ -252,9 +253,7 @@ func (b *batch) endAttempt() (r *record, tried []lockedKey) {
 // release ends the current attempt, if any, and unlocks the keys. changes is nil unless the attempt has committed.
 // The unlocks are queued before release returns, and so precede this coordinator's later operations on the keys.
 func (b *batch) release(changes map[string]coord.Mutation) {
-	if changes != nil {
-		b.attempt.report.send()
-	}
+	report := b.attempt.sendReport(changes != nil)
 	r, keys := b.endAttempt()
 	if r == nil {
 		return
@@ -266,7 +265,7 @@ func (b *batch) release(changes map[string]coord.Mutation) {
 		return
 	}
 
-	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes}
+	unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
 	// The next lock of a key may share the unlock's round of Paxos, except after a claim. A claim ends only with the
 	// unlock, and would turn away a lock in the same round.
 	if !b.claims.keys {
@@ -286,7 +285,7 @@ func (b *batch) release(changes map[string]coord.Mutation) {
 
 // releaseInDoubt ends an attempt whose commit may have taken effect. An abort in the background decides the outcome.
 func (b *batch) releaseInDoubt() {
-	report := b.attempt.report
+	ended := b.attempt
 	r, keys := b.endAttempt()
 	if r == nil {
 		return
@@ -294,11 +293,10 @@ func (b *batch) releaseInDoubt() {
 	m := b.m
 	m.background(func() {
 		changes, err := m.abort(m.life, coord.Free{}, r.tenant, r.lock)
-		if changes != nil {
-			report.send()
-		}
 		if err == nil {
-			err = m.startUnlocks(r.tenant, r.id, keys, changes).await(m.life)
+			report := ended.sendReport(changes != nil)
+			unlocks := &unlocks{m: m, tenant: r.tenant, id: r.id, changes: changes, report: report}
+			err = unlocks.startAll(keys).await(m.life)
 		}
 		m.recycle(r, true, err)
 	})

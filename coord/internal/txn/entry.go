@@ -48,8 +48,7 @@ func writerOf(coordinator string, id coord.TransactionID) coord.Writer {
 	return coord.Writer{ID: coordinator, Incarnation: binary.BigEndian.Uint64(id[:])}
 }
 
-// encodeCommit returns the value of a committed record. Without named, it leaves the names out, and whoever unlocks
-// from the record gives the keys other versions than the transaction has reported.
+// encodeCommit returns the value of a committed record. named chooses stateNamed.
 func encodeCommit(id coord.TransactionID, changes map[string]coord.Mutation, named bool) []byte {
 	size := 1 + len(id) + coord.MaxIDBytes
 	var writer coord.Writer

@@ -369,8 +369,11 @@ func (d *decision) place() int { return len(d.outcomes) + len(d.rehearsal.outcom
 // Its timestamp lies between those of the key's lock and its unlock, and its writer belongs to this attempt alone.
 func (b *batch) ballotOf(k *key) coord.Ballot {
 	r := b.attempt.record
-	if r == nil {
+	switch {
+	case r == nil:
 		return b.rounds.ballot
+	case !b.attempt.named:
+		return coord.Ballot{}
 	}
 	return coord.Ballot{Timestamp: k.state.Ballot.Timestamp + 1, Writer: writerOf(r.owner, r.id)}
 }
@@ -412,7 +415,7 @@ func (d *decision) add(o outcome, version coord.ChangeID) {
 
 	for name, change := range o.changes {
 		k := d.b.key(name)
-		if d.b.attempt.record != nil && !coord.IsInternalKey(name) {
+		if d.b.attempt.named && !coord.IsInternalKey(name) {
 			change.Name = d.b.ballotOf(k)
 			change.Part = uint32(d.place() + 1)
 		}

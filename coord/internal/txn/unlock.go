@@ -24,6 +24,9 @@ type unlocks struct {
 	id      coord.TransactionID
 	changes map[string]coord.Mutation
 	invites coord.Invitation
+	// report is nil unless the owner has to learn its versions from the unlocks. chosen collects those.
+	report  changeReport
+	chosen  map[string]coord.UpdateResult
 	results chan unlockResult // results receives the outcome of unlocking each key, and has room for all.
 	guards  []lockedKey       // guards are the changed guards, whose unlocks wait for those of all other keys.
 }
@@ -35,9 +38,10 @@ type lockedKey struct {
 }
 
 type unlockResult struct {
-	key lockedKey
-	try int
-	err error
+	key    lockedKey
+	try    int
+	update coord.UpdateResult
+	err    error
 }
 
 // startUnlocks queues the removal of a transaction's locks. changes is nil unless the transaction has committed.
@@ -52,6 +56,7 @@ func (m *Manager) startUnlocks(
 // all keys that the transaction changes.
 func (u *unlocks) startAll(keys []lockedKey) *unlocks {
 	u.results = make(chan unlockResult, len(keys))
+	u.chosen = map[string]coord.UpdateResult{}
 	for _, key := range keys {
 		if changesGuard(u.changes, key.name) {
 			u.guards = append(u.guards, key)
@@ -89,7 +94,7 @@ func (u *unlocks) start(key lockedKey, try int) {
 		if neverWritten && !coord.IsInternalKey(key.name) {
 			u.m.options.Placeholder(u.tenant, key.name)
 		}
-		u.results <- unlockResult{key, try, err}
+		u.results <- unlockResult{key, try, result, err}
 	})
 }
 
@@ -106,6 +111,8 @@ func effectOn(found *coord.State, change coord.Mutation) coord.Mutation {
 // await waits for all unlocks. If any unlock has failed, await returns the last failure.
 func (u *unlocks) await(ctx context.Context) error {
 	err := u.collect(ctx, cap(u.results)-len(u.guards))
+	u.report.complete(u.chosen)
+	u.report.send()
 	if err != nil {
 		return err // A search that passed a guard now would overlook the key that is still locked.
 	}
@@ -126,6 +133,9 @@ func (u *unlocks) collect(ctx context.Context, remaining int) (failure error) {
 				continue
 			}
 			remaining--
+			if u.report != nil && result.err == nil && !result.update.Unchanged {
+				u.chosen[result.key.name] = result.update
+			}
 			if result.err != nil {
 				failure = fmt.Errorf("unlock for transaction %v: %w", u.id, result.err)
 			}

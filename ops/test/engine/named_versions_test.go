@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
 // With locks, the receipt is written before the unlock stores the version that a write returns.
@@ -13,6 +14,28 @@ func TestSingle_VersionsOfCommitsWithLocks(t *testing.T) {
 	for _, s := range lockedVersionScenarios {
 		s.run(t, s.name, withLocksOnThreeNodes)
 	}
+}
+
+func TestSingle_LocksReportTheStoredVersionUntilTheUpgradeIsFinished(t *testing.T) {
+	t.Parallel()
+	cluster.Run(t, cluster.Config{BeforeUpgrade: true, AlwaysLock: true}, func(c *cluster.Cluster) {
+		versions := make(chan coord.ChangeID, 2)
+		req := writing(values{"x": "1"})
+		req.Applied = func(_ string, version coord.ChangeID, _ coord.Clock) { versions <- version }
+		_, err := c.Engine().Transactions.Transact(c.Context(), coord.Free{}, req)
+		c.Must(err)
+
+		c.Engine().Transactions.StartUpdate(c.Context(), coord.Free{}, stampedAppend("y"),
+			func(result coord.UpdateResult, _ error) { versions <- result.Change })
+		reported := map[coord.ChangeID]bool{<-versions: true, <-versions: true}
+		for _, key := range []string{"x", "y"} {
+			read := coord.ReadRequest{Tenant: cluster.Tenant, Key: key}
+			found, err := c.Engine().Transactions.Read(c.Context(), coord.Free{}, read)
+			if err != nil || !reported[found.Change] {
+				c.Errorf("%s has the version %v and the error %v, want one of %v", key, found.Change, err, reported)
+			}
+		}
+	})
 }
 
 var lockedVersionScenarios = []scenario{
