@@ -117,7 +117,7 @@ var fullDiskScenarios = []scenario{
 			}})
 		w.expectValues(values{"x": "", "y": "", "z": "", "c": "", "list": "a"})
 	}},
-	{"disks whose reserve is nearly used up take a request that only deletes", nil, func(w *world) {
+	{withStamps + "disks with little of their reserve take a request that only deletes", nil, func(w *world) {
 		w.a.put("z", "10")
 		w.fill(0.2)
 		deletion := keyed(writing(values{"x": "", "y": ""}), "once")

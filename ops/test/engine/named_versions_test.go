@@ -18,7 +18,7 @@ func TestSingle_VersionsOfCommitsWithLocks(t *testing.T) {
 
 func TestSingle_LocksReportTheStoredVersionUntilTheUpgradeIsFinished(t *testing.T) {
 	t.Parallel()
-	cluster.Run(t, cluster.Config{BeforeUpgrade: true, AlwaysLock: true}, func(c *cluster.Cluster) {
+	cluster.Run(t, cluster.Config{BeforeUpgrade: true, AlwaysLock: true, Stamps: true}, func(c *cluster.Cluster) {
 		versions := make(chan coord.ChangeID, 2)
 		req := writing(values{"x": "1"})
 		req.Applied = func(_ string, version coord.ChangeID, _ coord.Clock) { versions <- version }
