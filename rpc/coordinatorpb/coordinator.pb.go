@@ -1300,7 +1300,7 @@ func (x *IncrementKeyValueResponse) GetIsDuplicate() bool {
 	return false
 }
 
-// TransactRequest names at most 1000 keys, whose values have at most 32 MiB, and stores at most
+// TransactRequest names at most 2500 keys, whose values have at most 32 MiB, and stores at most
 // 8 MiB. Each list has at most 4096 elements. If a step fails with OUT_OF_BOUNDS or NOT_A_NUMBER,
 // no step has an effect, and its index is "step" in the metadata of ErrorInfo.
 type TransactRequest struct {
@@ -4493,7 +4493,7 @@ type Record struct {
 	Version       string                 `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`                                // empty for a record that the same request has patched
 	ExpiresAtMs   int64                  `protobuf:"varint,4,opt,name=expires_at_ms,json=expiresAtMs,proto3" json:"expires_at_ms,omitempty"`  // Unix milliseconds; 0: never
 	Type          string                 `protobuf:"bytes,5,opt,name=type,proto3" json:"type,omitempty"`                                      // as in ReadKeyValueResponse
-	ValueOmitted  bool                   `protobuf:"varint,6,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // of a patched record: it exceeds 4 MiB, or 64 KiB in a duplicate
+	ValueOmitted  bool                   `protobuf:"varint,6,opt,name=value_omitted,json=valueOmitted,proto3" json:"value_omitted,omitempty"` // of a large patched record, in a call that a coordinator of cluster version 8 has split
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4576,19 +4576,21 @@ type ChangeWhereRequest struct {
 	// These fields select the keys, as in QueryKeysRequest. The conditions must not be empty.
 	Prefix     string    `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Where      string    `protobuf:"bytes,3,opt,name=where,proto3" json:"where,omitempty"`
-	OrderBy    []string  `protobuf:"bytes,4,rep,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"` // It needs a limit that fits one portion.
+	OrderBy    []string  `protobuf:"bytes,4,rep,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"` // It needs a limit of at most 2,500.
 	Reverse    bool      `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
 	Scan       bool      `protobuf:"varint,6,opt,name=scan,proto3" json:"scan,omitempty"`
 	MaxVisited int32     `protobuf:"varint,7,opt,name=max_visited,json=maxVisited,proto3" json:"max_visited,omitempty"`
 	Keys       *KeyNames `protobuf:"bytes,8,opt,name=keys,proto3" json:"keys,omitempty"`
-	Limit      *int32    `protobuf:"varint,9,opt,name=limit,proto3,oneof" json:"limit,omitempty"`                    // the most keys that remain to be changed, at least 1; absent: all
+	Limit      *int32    `protobuf:"varint,9,opt,name=limit,proto3,oneof" json:"limit,omitempty"`                    // the most keys to change, at least 1; absent: all
 	PageToken  string    `protobuf:"bytes,10,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"` // next_page_token of the previous portion
 	// Set exactly one of patch and delete.
-	Patch          string `protobuf:"bytes,11,opt,name=patch,proto3" json:"patch,omitempty"` // the edits, as in Step, without where and initial
-	Delete         bool   `protobuf:"varint,12,opt,name=delete,proto3" json:"delete,omitempty"`
-	Returning      bool   `protobuf:"varint,13,opt,name=returning,proto3" json:"returning,omitempty"`                                // The response has the patched records, or the deleted ones.
-	IdempotencyKey string `protobuf:"bytes,14,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // as in TransactRequest; each portion needs its own
-	StampMs        int64  `protobuf:"varint,15,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"`                     // as in WriteKeyValueRequest
+	Patch     string `protobuf:"bytes,11,opt,name=patch,proto3" json:"patch,omitempty"` // the edits, as in Step, without where and initial
+	Delete    bool   `protobuf:"varint,12,opt,name=delete,proto3" json:"delete,omitempty"`
+	Returning bool   `protobuf:"varint,13,opt,name=returning,proto3" json:"returning,omitempty"` // The response has the patched records, or the deleted ones: up to 3.5 MiB.
+	// As in TransactRequest. All portions of a call can have the same key. But a page token that begins with a digit, as
+	// they do before cluster version 9, needs a key that no earlier portion has had.
+	IdempotencyKey string `protobuf:"bytes,14,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	StampMs        int64  `protobuf:"varint,15,opt,name=stamp_ms,json=stampMs,proto3" json:"stamp_ms,omitempty"` // as in WriteKeyValueRequest
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -4730,8 +4732,8 @@ func (x *ChangeWhereRequest) GetStampMs() int64 {
 
 type ChangeWhereResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"` // of the keys that this portion has matched
-	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`   // Repeat the request, with next_page_token, a new idempotency key, and the limit less count.
+	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"` // of the keys that this request has changed; below the limit, no more have matched
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`   // Repeat the request with next_page_token, even if count is 0.
 	NextPageToken string                 `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	Records       []*Record              `protobuf:"bytes,4,rep,name=records,proto3" json:"records,omitempty"` // with returning
 	IsDuplicate   bool                   `protobuf:"varint,5,opt,name=is_duplicate,json=isDuplicate,proto3" json:"is_duplicate,omitempty"`
@@ -4739,6 +4741,7 @@ type ChangeWhereResponse struct {
 	TimeMs        int64                  `protobuf:"varint,7,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`               // as in PipelineResponse
 	Group         string                 `protobuf:"bytes,8,opt,name=group,proto3" json:"group,omitempty"`                                // as in PipelineResponse
 	PartitionBy   string                 `protobuf:"bytes,9,opt,name=partition_by,json=partitionBy,proto3" json:"partition_by,omitempty"` // as in PipelineAnswer
+	Follow        string                 `protobuf:"bytes,10,opt,name=follow,proto3" json:"follow,omitempty"`                             // as in PipelineAnswer, but for the prefix
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4832,6 +4835,13 @@ func (x *ChangeWhereResponse) GetGroup() string {
 func (x *ChangeWhereResponse) GetPartitionBy() string {
 	if x != nil {
 		return x.PartitionBy
+	}
+	return ""
+}
+
+func (x *ChangeWhereResponse) GetFollow() string {
+	if x != nil {
+		return x.Follow
 	}
 	return ""
 }
@@ -13238,7 +13248,7 @@ type UndoChangesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TenantId      string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	Keyspace      string                 `protobuf:"bytes,2,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                              // of GetTenant, and required; with another one the tenant counts as not found
-	Changes       []*UndoChange          `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`                                // at most 1000, of different keys
+	Changes       []*UndoChange          `protobuf:"bytes,3,rep,name=changes,proto3" json:"changes,omitempty"`                                // at most 2500, of different keys
 	Plan          bool                   `protobuf:"varint,4,opt,name=plan,proto3" json:"plan,omitempty"`                                     // change nothing, and return what would happen
 	WithContents  bool                   `protobuf:"varint,5,opt,name=with_contents,json=withContents,proto3" json:"with_contents,omitempty"` // also return what the keys hold now; needs plan, and at most 32 changes
 	Transaction   *UndoTransaction       `protobuf:"bytes,6,opt,name=transaction,proto3" json:"transaction,omitempty"`                        // change all keys at one moment; excludes plan
@@ -13957,7 +13967,7 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\treturning\x18\r \x01(\bR\treturning\x12'\n" +
 	"\x0fidempotency_key\x18\x0e \x01(\tR\x0eidempotencyKey\x12\x19\n" +
 	"\bstamp_ms\x18\x0f \x01(\x03R\astampMsB\b\n" +
-	"\x06_limit\"\xad\x02\n" +
+	"\x06_limit\"\xc5\x02\n" +
 	"\x13ChangeWhereResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x03R\x05count\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12&\n" +
@@ -13967,7 +13977,9 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x17\n" +
 	"\atime_ms\x18\a \x01(\x03R\x06timeMs\x12\x14\n" +
 	"\x05group\x18\b \x01(\tR\x05group\x12!\n" +
-	"\fpartition_by\x18\t \x01(\tR\vpartitionBy\"\xdc\x04\n" +
+	"\fpartition_by\x18\t \x01(\tR\vpartitionBy\x12\x16\n" +
+	"\x06follow\x18\n" +
+	" \x01(\tR\x06follow\"\xdc\x04\n" +
 	"\x11QueryKeysResponse\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\tR\x04keys\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12;\n" +

@@ -151,8 +151,9 @@ type CoordinatorServiceClient interface {
 	// QueryKeys returns a page of the keys whose JSON values meet some conditions. It fails with INDEX_NOT_FOUND if no
 	// index fits, and with INDEX_BUILDING while too few storage nodes have built that index.
 	QueryKeys(ctx context.Context, in *QueryKeysRequest, opts ...grpc.CallOption) (*QueryKeysResponse, error)
-	// ChangeWhere patches or deletes a portion of the keys that a query finds, at one moment. The caller repeats the
-	// request while the response has "more".
+	// ChangeWhere patches or deletes the keys that a query finds, in one transaction. A call that does not fit into one
+	// goes on in portions if repeating it is harmless: the caller repeats the request while the response has "more".
+	// Any other such call fails with INVALID_REQUEST, and changes nothing.
 	ChangeWhere(ctx context.Context, in *ChangeWhereRequest, opts ...grpc.CallOption) (*ChangeWhereResponse, error)
 	// ListHotKeys estimates from a sample which keys of a tenant this coordinator has recently served most often.
 	ListHotKeys(ctx context.Context, in *ListHotKeysRequest, opts ...grpc.CallOption) (*ListHotKeysResponse, error)
@@ -983,8 +984,9 @@ type CoordinatorServiceServer interface {
 	// QueryKeys returns a page of the keys whose JSON values meet some conditions. It fails with INDEX_NOT_FOUND if no
 	// index fits, and with INDEX_BUILDING while too few storage nodes have built that index.
 	QueryKeys(context.Context, *QueryKeysRequest) (*QueryKeysResponse, error)
-	// ChangeWhere patches or deletes a portion of the keys that a query finds, at one moment. The caller repeats the
-	// request while the response has "more".
+	// ChangeWhere patches or deletes the keys that a query finds, in one transaction. A call that does not fit into one
+	// goes on in portions if repeating it is harmless: the caller repeats the request while the response has "more".
+	// Any other such call fails with INVALID_REQUEST, and changes nothing.
 	ChangeWhere(context.Context, *ChangeWhereRequest) (*ChangeWhereResponse, error)
 	// ListHotKeys estimates from a sample which keys of a tenant this coordinator has recently served most often.
 	ListHotKeys(context.Context, *ListHotKeysRequest) (*ListHotKeysResponse, error)

@@ -19,6 +19,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry/rejections"
 	"github.com/pairdb/coordinator/rpc/entry/sample"
 	"github.com/pairdb/coordinator/rpc/entry/scriptstore"
+	"github.com/pairdb/coordinator/rpc/entry/turns"
 	"github.com/pairdb/coordinator/rpc/entry/writelog"
 	"github.com/pairdb/coordinator/rpc/limit"
 )
@@ -121,6 +122,7 @@ type Gate struct {
 	Scripts  *scriptstore.Store
 	Leases   *lease.Service
 	Sample   sample.Keys
+	Turns    turns.Lines
 
 	opts          Options
 	currentEngine atomic.Pointer[Engine] // currentEngine is nil until Open is called.

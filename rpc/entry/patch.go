@@ -18,40 +18,42 @@ func PatchStep(key, text string, format coord.TermFormat, budget *coord.Budget) 
 	// memory while the transaction waits.
 	_, malformed := patch.Parse(text, format)
 	return func(found coord.State, _ time.Time) (coord.Mutation, any) {
-		// The error has no value. A receipt would keep a copy of it, and error messages end up in logs.
-		refused := func(kind error, why string) (coord.Mutation, any) {
-			current := &Current{Absent: !found.Exists, Omitted: found.Exists}
-			return coord.Mutation{}, &rejectedError{kind, fmt.Sprintf("patch of %q: %s", key, why), current}
+		if err := budget.Spend(len(text)); err != nil {
+			return coord.Mutation{}, err
 		}
-		if found.Exists && found.Type != coord.TypeString {
-			return refused(patch.ErrWrongType, "the value is a "+found.Type.String()+", want a JSON object")
-		}
-
-		changed, sums, err := applyPatch(text, format, &found, budget)
-		if refusal, ok := errors.AsType[*patch.Refusal](err); ok {
-			return refused(refusalKind(refusal), refusal.Text)
-		}
+		p, err := patch.Parse(text, format)
 		if err != nil {
 			return coord.Mutation{}, err
 		}
-		if changed == nil {
-			return coord.Mutation{}, sums // The key keeps its version, and no watch wakes up.
-		}
-		return coord.Mutation{Kind: coord.MutationSet, Value: changed, Expires: found.Expires}, sums
+		return ApplyPatch(key, p, &found, budget)
 	}, cmp.Or(check.Key(key, false), malformed)
 }
 
-// applyPatch applies the text of a patch to a key. Parsing the text spends budget too.
-func applyPatch(
-	text string, format coord.TermFormat, found *coord.State, budget *coord.Budget,
-) ([]byte, patch.Sums, error) {
-	if err := budget.Spend(len(text)); err != nil {
-		return nil, nil, err
+// ApplyPatch does what the function of PatchStep does, with a patch that is parsed already.
+func ApplyPatch(key string, p *patch.Patch, found *coord.State, budget *coord.Budget) (coord.Mutation, any) {
+	// The error has no value. A receipt would keep a copy of it, and error messages end up in logs.
+	refused := func(kind error, why string) (coord.Mutation, any) {
+		current := &Current{Absent: !found.Exists, Omitted: found.Exists}
+		return coord.Mutation{}, &rejectedError{kind, fmt.Sprintf("patch of %q: %s", key, why), current}
 	}
-	p, err := patch.Parse(text, format)
+	if found.Exists && found.Type != coord.TypeString {
+		return refused(patch.ErrWrongType, "the value is a "+found.Type.String()+", want a JSON object")
+	}
+
+	changed, sums, err := patchedValue(p, found, budget)
+	if refusal, ok := errors.AsType[*patch.Refusal](err); ok {
+		return refused(refusalKind(refusal), refusal.Text)
+	}
 	if err != nil {
-		return nil, nil, err
+		return coord.Mutation{}, err
 	}
+	if changed == nil {
+		return coord.Mutation{}, sums // The key keeps its version, and no watch wakes up.
+	}
+	return coord.Mutation{Kind: coord.MutationSet, Value: changed, Expires: found.Expires}, sums
+}
+
+func patchedValue(p *patch.Patch, found *coord.State, budget *coord.Budget) ([]byte, patch.Sums, error) {
 	if !found.Exists {
 		return p.Create(budget)
 	}

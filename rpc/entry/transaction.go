@@ -35,6 +35,8 @@ type Transaction struct {
 	// A non-nil Superseded is asked about a failure without effect, and reports whether the protocol will serve its
 	// client in another way. The failure then appears in no metric or log, and the Gate sets Operation.Superseded.
 	Superseded func(error) bool
+	// With Within, Run sets MetRivals if others have changed one of the keys since the query.
+	MetRivals bool
 	// The Gate sets Follow as in Operation, and Result when the transaction has ended.
 	Follow string
 	Result coord.TransactionResult
@@ -164,7 +166,7 @@ func (g *Gate) transact(
 	for _, key := range t.Reads {
 		g.Sample.Add(t.Tenant, key, false, began)
 	}
-	t.Follow = g.engine().Follow(t.Tenant, keys...)
+	t.Follow = g.follow(t, keys)
 
 	if engineErr != nil {
 		return result, admitted.failure(engineErr)

@@ -12,10 +12,11 @@ func (s *service) ChangeWhere(
 	ctx context.Context, req *coordinatorpb.ChangeWhereRequest,
 ) (*coordinatorpb.ChangeWhereResponse, error) {
 	req.TenantId = strings.Clone(req.TenantId) // A cached tenant id must not keep the whole message in memory.
-	response, _, err := portion.Change(ctx, s.gate, req)
+	response, follow, err := portion.Change(ctx, s.gate, req)
 	if err != nil {
 		return nil, err
 	}
+	response.Follow = follow
 	response.TimeMs = s.gate.TimeMs()
 	response.Group, response.PartitionBy = s.routingHints(req.TenantId)
 	return response, nil

@@ -10,8 +10,8 @@ every attempt. Send no stamp with a timeout above 20 s, or at the level one. A p
 waits if its stamp is ahead of the cluster's time, and is refused if that is by more than 4 s.
 
 **Busy keys.** A coordinator that notices competition for a key adds the header PairDB-Follow,
-with a hash of that key. Requests are fastest if all clients choose one coordinator by that
-hash. Ignoring it costs only speed.
+with a hash of that key, or of the prefix in patch-where and delete-where. Requests are fastest
+if all clients choose one coordinator by that hash. Ignoring it costs only speed.
 
 **The time of a write.** Every write sets updated_at, even if it stores the same value, or
 changes only the expiry. A failed condition and a repair do not. The time is that of the

@@ -19,15 +19,15 @@ import (
 type Selection struct {
 	Prefix     string    `json:"prefix" doc:"not empty; as in a query, like the next six fields"`
 	Where      rawPart   `json:"where" doc:"at least one condition"`
-	OrderBy    fieldList `json:"order_by,omitempty" doc:"needs a limit that fits one portion"`
+	OrderBy    fieldList `json:"order_by,omitempty" doc:"needs a limit of at most 2,500"`
 	Reverse    bool      `json:"reverse,omitempty"`
 	Scan       bool      `json:"scan,omitempty"`
 	MaxVisited int32     `json:"max_visited,omitempty"`
 	Keys       []string  `json:"keys,omitempty"`
 
-	Limit     *int32 `json:"limit,omitempty" doc:"the most keys that remain to be changed; default: all"`
+	Limit     *int32 `json:"limit,omitempty" doc:"the most keys to change; default: all"`
 	PageToken string `json:"page_token,omitempty" doc:"next_page_token of the portion before"`
-	Returning bool   `json:"returning,omitempty" doc:"return the patched records, or the deleted ones"`
+	Returning bool   `json:"returning,omitempty" doc:"return the patched records, or the deleted ones: up to 3.5 MiB"`
 }
 
 func (s *Selection) message() *pb.ChangeWhereRequest {
@@ -48,8 +48,8 @@ type patchWhere struct {
 
 type portionOutput struct {
 	Body struct {
-		Count         int64    `json:"count" doc:"of the keys that this portion has changed"`
-		More          bool     `json:"more" doc:"repeat the request with next_page_token, a new idempotency key, and the limit less count"`
+		Count         int64    `json:"count" doc:"of the keys that this request has changed"`
+		More          bool     `json:"more" doc:"repeat the request with next_page_token; if that begins with a digit, also with a new idempotency key"`
 		NextPageToken string   `json:"next_page_token,omitempty"`
 		Records       []record `json:"records,omitempty" doc:"with returning"`
 		IsDuplicate   bool     `json:"is_duplicate"`
@@ -61,7 +61,7 @@ type portionOutput struct {
 type record struct {
 	Key          string `json:"key"`
 	Value        []byte `json:"value"`
-	ValueOmitted bool   `json:"value_omitted,omitempty" doc:"of a patched record: it is too large for the response, or for its retry"`
+	ValueOmitted bool   `json:"value_omitted,omitempty" doc:"of a large patched record, in a call that a coordinator of cluster version 8 has split"`
 	ExpiresAtMs  int64  `json:"expires_at_ms,omitempty"`
 
 	Type      string `json:"type,omitempty" doc:"of an included record: hash, set, zset or list; absent for a string"`
@@ -72,12 +72,12 @@ type record struct {
 // changesWhere adds the routes that change the keys which a query finds.
 func (s *service) changesWhere(api huma.API) {
 	patch := route("patch-where", http.MethodPost, "/v1/tenants/{tenant}/patch-where",
-		"Patch a portion of the keys that a query finds", 0)
+		"Patch the keys that a query finds", 0)
 	patch.MaxBodyBytes = maxQueryBody
 	registerRaw[patchWhere](api, patch, served(s, entry.ChangeWhere.Name, s.patchWhere))
 
 	deletion := route("delete-where", http.MethodPost, "/v1/tenants/{tenant}/delete-where",
-		"Delete a portion of the keys that a query finds", 0)
+		"Delete the keys that a query finds", 0)
 	deletion.MaxBodyBytes = maxQueryBody
 	registerRaw[Selection](api, deletion, served(s, entry.ChangeWhere.Name, s.deleteWhere))
 }

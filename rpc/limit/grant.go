@@ -201,15 +201,29 @@ func (l *Limiter) Forget() {
 
 // checkDuration rejects operations that take longer than the timeout at the tenant's rate. The caller holds t.mu.
 func (t *tenant) checkDuration(operations int, timeout time.Duration) error {
-	if t.operations == nil {
-		return nil
-	}
-	if most := t.operations.rate * max(timeout, time.Second).Seconds(); float64(operations) > most {
+	if most := t.mostOperations(timeout); operations > most {
 		return reject(ErrTooLong, 0,
-			"the request has %d operations, want at most %.0f, which take %v at the tenant's limit of %d per second",
+			"the request has %d operations, want at most %d, which take %v at the tenant's limit of %d per second",
 			operations, most, max(timeout, time.Second), t.limits.OperationsPerSecond)
 	}
 	return nil
+}
+
+// mostOperations is MostOperations for a caller that holds t.mu.
+func (t *tenant) mostOperations(timeout time.Duration) int {
+	if t.operations == nil {
+		return math.MaxInt
+	}
+	return int(min(t.operations.rate*max(timeout, time.Second).Seconds(), math.MaxInt32))
+}
+
+// MostOperations returns how many operations Admit accepts in one request of a tenant.
+func (l *Limiter) MostOperations(id string, timeout time.Duration) int {
+	t := l.tenant(id, l.now())
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	l.lookUp(t, id, l.now())
+	return t.mostOperations(timeout)
 }
 
 // Width returns how many operations may be in flight at once.

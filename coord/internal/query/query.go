@@ -152,6 +152,8 @@ func (q *query) fillTime(ctx context.Context) time.Duration {
 		return maxFillTime
 	case q.readsManyKeys():
 		return time.Until(deadline) / 5 * 4 // The rest would show another moment.
+	case q.ForChange && q.After == nil:
+		return time.Until(deadline) / 2 // The rest would be changed by another transaction.
 	}
 	return min(time.Until(deadline)/2, maxFillTime)
 }

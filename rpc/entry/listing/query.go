@@ -26,8 +26,8 @@ type Query struct {
 	Reverse, Scan  bool
 	Count, Values  bool
 	Whole, Loop    bool
-	ForChange      bool
-	ByKey          bool     // ByKey also permits a Limit of up to coord.MaxScanPage.
+	ForChange      bool // ForChange also permits a Limit of up to coord.MaxScanPage.
+	ByKey          bool
 	AfterKey       string   // AfterKey continues a query with ByKey, instead of Token.
 	Keys           []string // Keys, unless nil, are the only candidates.
 	MaxVisited     int32
@@ -159,9 +159,10 @@ func (l *Lister) describe(q *Query, page *coord.QueryPage, m *Matches) {
 	}
 }
 
-// walksOn reports whether the query may have to visit all matches for one page, to sort them or for their total.
+// walksOn reports whether the query may have to visit all matches for one page, to sort them, for their total,
+// or to change them at one moment.
 func (q *Query) walksOn() bool {
-	return q.CountUpTo > 0 || q.ByKey || (len(q.OrderBy) > 0 && (q.Scan || q.MaxVisited > 0))
+	return q.CountUpTo > 0 || q.ForChange || (len(q.OrderBy) > 0 && (q.Scan || q.MaxVisited > 0))
 }
 
 // checkKeys validates Keys and AfterKey.
@@ -210,7 +211,7 @@ func (q *Query) check(after *coord.QueryCursor, maxKeys int) (request coord.Quer
 		request.Limit = min(request.Limit, coord.MaxScanPage)
 	case after != nil && after.Collects:
 		request.Limit = cmp.Or(request.Limit, math.MaxInt32)
-	case q.ByKey:
+	case q.ForChange:
 		request.Limit = min(cmp.Or(request.Limit, usual), coord.MaxScanPage)
 	case q.Whole && !q.Loop:
 		request.Limit = cmp.Or(request.Limit, usual)

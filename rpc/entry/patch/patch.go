@@ -124,18 +124,19 @@ func Parse(text string, format coord.TermFormat) (*Patch, error) {
 	return p.patch, nil
 }
 
-// CheckEdits is like Parse for the patch of many keys, which must have an edit, and nothing else.
-func CheckEdits(text string, format coord.TermFormat) error {
+// ParseEdits is Parse for the patch of many keys, which must have an edit, and nothing else.
+func ParseEdits(text string, format coord.TermFormat) (*Patch, error) {
 	p, err := Parse(text, format)
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case len(p.where) > 0 || p.initial != nil:
-		return check.Invalid("the patch of many keys has where or initial, want only edits, and where beside the patch")
+		return nil, check.Invalid(
+			"the patch of many keys has where or initial, want only edits, and where beside the patch")
 	case len(p.root.children) == 0:
-		return check.Invalid("patch has no edit, want one as in %s", example)
+		return nil, check.Invalid("patch has no edit, want one as in %s", example)
 	}
-	return nil
+	return p, nil
 }
 
 // lenient returns the options with which queries read documents, so that a patch can change all that they find.

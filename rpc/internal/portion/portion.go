@@ -1,17 +1,22 @@
 // Package portion runs a ChangeWhereRequest, for gRPC and HTTP. It patches or deletes the keys that a query finds.
 //
-// One request changes one portion of those keys, at one moment. A query names the candidates, and a transaction tests
-// each of them again before it changes it. The client repeats the request until a response says that nothing is left.
+// A query names the candidates, and a transaction tests each of them again before it changes it. A call that fits into
+// one transaction is that transaction. A larger call goes on in portions if it is repeatable, which means that running
+// it again does no harm. The client then repeats the request until a response says that nothing is left. Any other
+// call is refused before it has changed a key.
 //
 // The invariants:
 //
+//   - The request alone decides whether a call is repeatable. Its first keys would not show what it does to later ones.
+//   - A request with a page token is never refused for the size of its call. A coordinator of cluster version 8 splits
+//     every call, and may have begun this one.
 //   - A key is changed only if it meets the conditions at the moment of the change. So two rivals never both take a
 //     key whose change makes it stop matching.
 //   - No key is changed for a result that was not meant (see term.Misfit).
-//   - A patch walks in the order of keys, which no write can move. So it changes no key twice, and misses none that
-//     matches throughout.
-//   - A portion takes effect at most once. Its retry finds other candidates, or none, and runs the transaction anyway,
-//     in order to meet the receipt.
+//   - A patch in portions walks in the order of keys, which no write can move. So it changes no key twice, and misses
+//     none that matches throughout.
+//   - A request takes effect at most once, and its receipt keeps the whole response. A retry finds other candidates, or
+//     none, or too many. It runs a transaction anyway, in order to meet the receipt.
 //
 // The price is that a key which begins to match after the query is not changed, although the transaction comes later.
 //
@@ -21,8 +26,6 @@ package portion
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"math"
 	"strings"
 	"time"
@@ -33,17 +36,7 @@ import (
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/entry/patch"
-	"github.com/pairdb/coordinator/rpc/limit"
 )
-
-// After rivals have taken its candidates, a request asks for spare ones, so that all rivals can share the next commit.
-const (
-	firstSpares = 8
-	maxSpares   = 32
-)
-
-// errTaken ends a transaction without a receipt, so that the request can query again.
-var errTaken = fmt.Errorf("%w: other requests have changed the keys that the query has found", coord.ErrContention)
 
 // Change runs a request inside entry.Gate.Serve. The result follow is entry.Transaction.Follow, also after an error.
 func Change(
@@ -56,6 +49,10 @@ func Change(
 	if err := gate.Prepare(ctx, req.TenantId, len(req.Where)+len(req.Patch), c.compile); err != nil {
 		return nil, "", err
 	}
+
+	c.upgraded = gate.ClusterVersion() >= coord.ClusterVersion9
+	c.mostKeys = gate.MostTransactionKeys(ctx, req.TenantId)
+	c.budget = gate.Limiter().Meter(req.TenantId).Budget()
 	response, err = c.execute(ctx)
 	return response, c.follow, err
 }
@@ -70,6 +67,16 @@ type change struct {
 	fields  []string // fields has those of where and order.
 	limit   int      // limit is math.MaxInt if the request has none.
 	from    cursor
+	// endsMatch is set if no key matches after its change.
+	endsMatch, repeatable bool
+
+	upgraded bool       // upgraded is set from cluster version 9 on.
+	mostKeys int        // mostKeys is how many keys a transaction may have.
+	budget   coord.Work // budget is what a portion may cost.
+
+	giveUp  time.Time // giveUp is when the request stops competing with rivals.
+	began   time.Time // began is when the latest attempt has begun its query.
+	hadTurn bool      // hadTurn is set if that attempt has waited for its turn.
 	follow  string
 }
 
@@ -98,6 +105,9 @@ func (c *change) compile() (err error) {
 			`an empty not_in or an empty text to search for; want a condition that keeps some keys unchanged`)
 	}
 
+	if err := c.judgeRepetition(); err != nil {
+		return err
+	}
 	for _, field := range req.OrderBy {
 		c.order = append(c.order, strings.TrimPrefix(field, "-"))
 	}
@@ -121,66 +131,105 @@ func (c *change) check() error {
 		return check.Invalid("order_by needs a limit of at most %d, so that all keys change at one moment",
 			coord.MaxTransactionKeys)
 	case c.isOrdered() && req.PageToken != "":
-		return check.Invalid("order_by and page_token are both set, want one portion with order_by")
+		return check.Invalid("order_by and page_token are both set, want only one of them")
 	case req.Reverse && !c.isOrdered():
 		return check.Invalid("reverse is set without order_by, want both or neither")
 	case req.Delete == (req.Patch != ""):
 		return check.Invalid("want exactly one of patch and delete")
-	case req.Delete:
-		return nil
 	}
-	return patch.CheckEdits(req.Patch, c.format)
+	return nil
+}
+
+// judgeRepetition validates the patch, and decides whether the call is repeatable. A limit would count anew in a
+// repetition, and the records of the earlier portions would be lost with an error.
+func (c *change) judgeRepetition() error {
+	c.endsMatch = true
+	harmless := true
+	if !c.request.Delete {
+		edits, err := patch.ParseEdits(c.request.Patch, c.format)
+		if err != nil {
+			return err
+		}
+		c.endsMatch = edits.EndsMatch(c.where)
+		harmless = c.endsMatch || edits.IsIdempotent()
+	}
+	c.repeatable = harmless && !c.hasLimit() && !c.request.Returning
+	return nil
 }
 
 func (c *change) stamp() coord.Stamp { return coord.Stamp(c.request.StampMs) }
 
-// isOrdered reports whether the request wants the first keys of an order. It then has only one portion.
+// isOrdered reports whether the request wants the first keys of an order.
 func (c *change) isOrdered() bool { return len(c.request.OrderBy) > 0 }
 
-// execute queries and changes, until rivals leave it a key or its time is over.
-func (c *change) execute(ctx context.Context) (*pb.ChangeWhereResponse, error) {
-	giveUp := limit.Earlier(ctx, time.Now().Add(c.gate.MaxTimeout()))
-	for spares := 0; ; spares = min(max(2*spares, firstSpares), maxSpares) {
-		began := time.Now()
-		found, err := c.search(ctx, spares)
-		if err != nil {
-			return nil, entry.BeforeTransaction(err, c.request.IdempotencyKey)
-		}
+func (c *change) hasLimit() bool { return c.request.Limit != nil }
 
-		// The client should learn that nothing was applied, so no attempt begins that would meet the deadline.
-		queriesAgain := func(err error) bool {
-			return errors.Is(err, errTaken) && time.Until(giveUp) > 2*time.Since(began)
-		}
-		response, err := c.changeFitting(ctx, found, queriesAgain)
-		if !queriesAgain(err) {
-			return response, err
-		}
+// isFirst reports whether the request begins a call.
+func (c *change) isFirst() bool { return c.request.PageToken == "" }
+
+// splits reports whether the call may go on in portions.
+func (c *change) splits() bool { return c.repeatable || !c.isFirst() }
+
+// changeFound changes all of the candidates, or a portion of them, or refuses the call.
+func (c *change) changeFound(ctx context.Context, found *candidates) (*pb.ChangeWhereResponse, error) {
+	if found.failure != nil {
+		return c.fail(ctx, found.failure)
+	}
+	if !c.isFirst() {
+		return c.changePortion(ctx, found)
+	}
+
+	switch exceeded := c.exceededLimit(found); {
+	case exceeded == nil:
+		return c.changeAll(ctx, found)
+	case c.repeatable:
+		return c.changePortion(ctx, found)
+	default:
+		return c.fail(ctx, c.refusal(exceeded))
 	}
 }
 
-// changeFitting changes as many of the candidates as fit into a transaction. Only the transaction knows all of its
-// limits, such as the values of unique indexes and the tenant's rate.
-func (c *change) changeFitting(
-	ctx context.Context, found *candidates, queriesAgain func(error) bool,
-) (*pb.ChangeWhereResponse, error) {
-	for count := c.estimate(found); ; count /= 2 {
-		halves := func(err error) bool {
-			isTooLarge := errors.Is(err, coord.ErrTransactionLimit) || errors.Is(err, limit.ErrTooLong)
-			return isTooLarge && count > 1 && !c.isOrdered()
-		}
-		t, err := c.newTransaction(found, count)
-		if err != nil {
-			return nil, err
-		}
-		t.Superseded = func(err error) bool { return halves(err) || queriesAgain(err) }
-
-		_, err = c.gate.Transact(ctx, &t.Transaction)
-		c.follow = t.Follow
-		if err == nil {
-			return t.response(), nil
-		}
-		if !halves(err) {
-			return nil, err
-		}
+// changeAll runs a call that seems to fit as one transaction.
+func (c *change) changeAll(ctx context.Context, found *candidates) (*pb.ChangeWhereResponse, error) {
+	needed := min(len(found.Keys), c.limit)
+	count := c.withSpares(found)
+	response, err := c.changeFirst(ctx, found, count, true)
+	if isTooLarge(err) && count > needed {
+		response, err = c.changeFirst(ctx, found, needed, true) // Its spares must not get a call refused.
 	}
+
+	switch {
+	case !isTooLarge(err):
+		return response, err
+	case c.repeatable:
+		return c.halve(ctx, needed, err)
+	}
+	return c.fail(ctx, c.refusal(err))
+}
+
+// changePortion changes the first of the candidates, and says where the call goes on.
+func (c *change) changePortion(ctx context.Context, found *candidates) (*pb.ChangeWhereResponse, error) {
+	count := c.sizeOfPortion(found)
+	response, err := c.changeFirst(ctx, found, count, false)
+	if isTooLarge(err) {
+		return c.halve(ctx, count, err)
+	}
+	return response, err
+}
+
+// halve follows a transaction with a number of keys that has exceeded a limit. It responds with an empty portion, whose
+// token asks for half as many. A further attempt of this request could be rejected for the tenant's rates, which the
+// failed one has used up, and the client's retry would then begin with the same size again.
+func (c *change) halve(ctx context.Context, count int, exceeded error) (*pb.ChangeWhereResponse, error) {
+	if count <= 1 {
+		return c.fail(ctx, exceeded)
+	}
+	next := c.from
+	next.size = min(count/2, portionKeys)
+	return c.withoutKeys(ctx, &pb.ChangeWhereResponse{More: true, NextPageToken: c.tokenOf(next)}, nil)
+}
+
+// fail ends a request with an error, unless an earlier attempt has left a receipt. The error is not stored.
+func (c *change) fail(ctx context.Context, err error) (*pb.ChangeWhereResponse, error) {
+	return c.withoutKeys(ctx, nil, err)
 }

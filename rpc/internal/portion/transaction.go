@@ -1,7 +1,7 @@
 package portion
 
 import (
-	"fmt"
+	"context"
 
 	"google.golang.org/protobuf/proto"
 
@@ -9,40 +9,45 @@ import (
 	"github.com/pairdb/coordinator/coord/term"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/patch"
 	"github.com/pairdb/coordinator/rpc/internal/steps"
 )
 
-const (
-	// portionBytes is the usual size of a portion's values. It leaves room for values that have grown since the query.
-	portionBytes = coord.MaxChangedBytes / 4
-	// recordBytes is the most that the encoding adds to the key and the value of a record.
-	recordBytes = 32
-)
-
-// estimate returns how many of the candidates will probably fit into a portion. That is at least one, if there is any.
-func (c *change) estimate(found *candidates) int {
-	if c.isOrdered() {
-		return len(found.Keys)
-	}
-	room := portionBytes
-	if c.request.Returning {
-		room = min(room, c.roomForRecords())
-	}
-	for i, key := range found.Keys {
-		room -= recordBytes + len(key) + found.Metadata[i].Size + len(c.request.Patch)
-		if room < 0 && i > 0 {
-			return i
+// transact runs a transaction of the request, unless the request has a receipt.
+func (c *change) transact(ctx context.Context, t *entry.Transaction) (*pb.ChangeWhereResponse, error) {
+	req := c.request
+	t.Tenant = req.TenantId
+	t.Within = &req.Prefix
+	t.Bytes = len(req.Where) + len(req.Patch)
+	t.IdempotencyKey = c.from.receiptName(req.IdempotencyKey)
+	t.Stamp = c.stamp()
+	if t.IdempotencyKey != "" {
+		content := proto.CloneOf(req)
+		content.TenantId = ""
+		content.IdempotencyKey = ""
+		content.StampMs = 0
+		if err := steps.Remember[pb.ChangeWhereResponse](t, content); err != nil {
+			return nil, err
 		}
 	}
-	return len(found.Keys)
+
+	result, err := c.gate.Transact(ctx, t)
+	c.follow = t.Follow
+	if err != nil {
+		return nil, err
+	}
+	response := result.Response.(*pb.ChangeWhereResponse)
+	response.IsDuplicate = result.Duplicate
+	return response, nil
 }
 
-// roomForRecords returns the size of the records that a retry can get too.
-func (c *change) roomForRecords() int {
-	if c.request.IdempotencyKey != "" {
-		return steps.RememberedBytes
-	}
-	return steps.ValueBytes
+// withoutKeys ends a request with a response or an error, unless the request has a receipt.
+func (c *change) withoutKeys(
+	ctx context.Context, response *pb.ChangeWhereResponse, err error,
+) (*pb.ChangeWhereResponse, error) {
+	t := &entry.Transaction{Continues: true}
+	t.Run = func(coord.ReadView) (map[string]coord.Mutation, any, error) { return nil, response, err }
+	return c.transact(ctx, t)
 }
 
 // transaction changes those of its Writes that still match. Its Writes are the first of the candidates.
@@ -50,60 +55,43 @@ type transaction struct {
 	entry.Transaction
 	change *change
 	found  *candidates
-	// unremembered has the values of the last run that are too large for the receipt.
-	unremembered map[*pb.Record][]byte
+	whole  bool // whole is set if no further portion may follow.
 }
 
-func (c *change) newTransaction(found *candidates, count int) (*transaction, error) {
-	req := c.request
-	t := &transaction{change: c, found: found}
-	t.Tenant = req.TenantId
-	t.Within = &req.Prefix
+// changeFirst runs the transaction of some candidates. The caller must handle an error that isTooLarge.
+func (c *change) changeFirst(
+	ctx context.Context, found *candidates, count int, whole bool,
+) (*pb.ChangeWhereResponse, error) {
+	t := &transaction{change: c, found: found, whole: whole}
 	t.Writes = found.Keys[:count]
-	t.Bytes = len(req.Where) + len(req.Patch)
 	t.Run = t.run
-	t.IdempotencyKey = req.IdempotencyKey
-	t.Stamp = c.stamp()
-	if t.IdempotencyKey == "" {
-		return t, nil
-	}
+	t.LockLate = c.probablyTooLarge(found, min(count, c.limit)) // Reading the keys then shows that without any lock.
+	t.Superseded = func(err error) bool { return isTooLarge(err) || c.queriesAgain(err) }
 
-	content := proto.CloneOf(req)
-	content.TenantId = ""
-	content.IdempotencyKey = ""
-	content.StampMs = 0
-	return t, steps.Remember[pb.ChangeWhereResponse](&t.Transaction, content)
-}
-
-// response returns the response of a transaction that has succeeded.
-func (t *transaction) response() *pb.ChangeWhereResponse {
-	response := t.Result.Response.(*pb.ChangeWhereResponse)
-	response.IsDuplicate = t.Result.Duplicate
-	response.Advice = t.found.Advice
-	for record, value := range t.unremembered {
-		record.Value = value
-		record.ValueOmitted = false
+	response, err := c.transact(ctx, &t.Transaction)
+	if err == nil {
+		response.Advice = found.Advice
 	}
-	return response
+	return response, err
 }
 
 // execution is one run of a transaction.
 type execution struct {
 	*transaction
 	document term.Document
+	// edits is nil in a deletion. It can be 60 times as large as its text, and so is kept only during a run.
+	edits    *patch.Patch
 	result   *pb.ChangeWhereResponse
 	returned int // returned is the size of the records so far.
 }
 
 // run implements coord.TransactionFunc.
 func (t *transaction) run(view coord.ReadView) (map[string]coord.Mutation, any, error) {
-	if t.found.misfit != nil {
-		return nil, nil, t.found.misfit
-	}
 	c := t.change
-	t.unremembered = nil
-	x := &execution{transaction: t, result: new(pb.ChangeWhereResponse)}
-	x.document = term.Document{Format: c.format, ForChange: true, Spend: t.Budget.SpendAgain}
+	x, err := t.newExecution()
+	if err != nil {
+		return nil, nil, err
+	}
 	keys := coord.NewDraft(view, &t.Budget)
 
 	tested := 0
@@ -111,6 +99,7 @@ func (t *transaction) run(view coord.ReadView) (map[string]coord.Mutation, any, 
 		key := t.Writes[tested]
 		found := keys.Get(key)
 		matches, err := x.matches(tested, &found)
+		t.MetRivals = t.MetRivals || !matches
 		if err != nil {
 			return nil, nil, err
 		}
@@ -118,7 +107,7 @@ func (t *transaction) run(view coord.ReadView) (map[string]coord.Mutation, any, 
 			continue
 		}
 
-		change, refusal := x.changeOf(key, found, view)
+		change, refusal := x.changeOf(key, &found)
 		if refusal != nil {
 			return nil, refusal, nil
 		}
@@ -129,70 +118,63 @@ func (t *transaction) run(view coord.ReadView) (map[string]coord.Mutation, any, 
 		x.result.Count++
 	}
 
-	if int(x.result.Count) == c.limit {
-		return keys.Changes(), x.result, nil
-	}
-	next, more := t.found.after(tested)
-	// An empty portion would tell a worker that there is no job, and a short one with an order could not go on.
-	if (tested > 0 && x.result.Count == 0) || (more && c.isOrdered()) {
+	more := int(x.result.Count) < c.limit && t.found.goOn(tested)
+	// An empty result would tell a worker that there is no job, and a short one that no more keys match.
+	if (tested > 0 && x.result.Count == 0) || (more && t.whole) {
 		return nil, nil, errTaken
 	}
-	x.result.More = more
-	x.result.NextPageToken = next.token()
+	if more {
+		x.result.More = true
+		x.result.NextPageToken = c.tokenOf(t.found.after(tested))
+	}
 	return keys.Changes(), x.result, nil
 }
 
+func (t *transaction) newExecution() (x *execution, err error) {
+	c := t.change
+	x = &execution{transaction: t, result: new(pb.ChangeWhereResponse)}
+	x.document = term.Document{Format: c.format, ForChange: true, Spend: t.Budget.SpendAgain}
+	if c.request.Delete {
+		return x, nil
+	}
+	if err := t.Budget.Spend(len(c.request.Patch)); err != nil {
+		return nil, err
+	}
+	x.edits, err = patch.Parse(c.request.Patch, c.format)
+	return x, err
+}
+
 // changeOf returns the change of a matching key, or the refusal of its patch.
-func (x *execution) changeOf(key string, found coord.State, view coord.ReadView) (coord.Mutation, error) {
-	if x.change.request.Delete {
+func (x *execution) changeOf(key string, found *coord.State) (coord.Mutation, error) {
+	if x.edits == nil {
 		return coord.Mutation{Kind: coord.MutationDelete}, nil
 	}
-	update, err := entry.PatchStep(key, x.change.request.Patch, x.change.format, &x.Budget)
-	if err != nil {
-		return coord.Mutation{}, err
-	}
-	change, outcome := update(found, view.Now)
+	change, outcome := entry.ApplyPatch(key, x.edits, found, &x.Budget)
 	refusal, _ := outcome.(error)
 	return change, refusal
 }
 
-// addRecord adds a changed key to the response, if the request asks for that. It fails if the record belongs into
-// another portion, or if it would be lost.
+// addRecord adds a changed key to the response, if the request asks for that. It fails if the response has no room.
 func (x *execution) addRecord(key string, found *coord.State, change *coord.Mutation) error {
 	c := x.change
 	if !c.request.Returning {
 		return nil
 	}
-	value := change.Value
+	record := &pb.Record{Key: key, Value: change.Value, ExpiresAtMs: entry.Milliseconds(found.Expires)}
 	if c.request.Delete {
-		value = found.Value
+		record.Value = found.Value
 	}
-	record := &pb.Record{Key: key, ExpiresAtMs: entry.Milliseconds(found.Expires)}
 	x.result.Records = append(x.result.Records, record)
-	x.returned += recordBytes + len(key) + len(value)
+	x.returned += recordBytes + len(key) + len(record.Value)
 
-	canWait := len(x.result.Records) > 1 && !c.isOrdered()
 	switch {
 	case x.returned <= c.roomForRecords():
-		record.Value = value
-	case c.request.Delete || canWait:
-		return fmt.Errorf("%w: the response has no room for the record %q (%d MiB in all, or %d KiB with an "+
-			"idempotency key, which the clients add); ask for fewer records, or read a large key first, and delete it "+
-			"if its version is unchanged",
-			coord.ErrTransactionLimit, key, steps.ResponseBytes>>20, steps.RememberedBytes>>10)
+	case x.whole || c.request.Delete || len(x.result.Records) > 1:
+		return c.errNoRoom()
 	default:
+		// An older coordinator has begun the call, which must not stop halfway. The client can get the key.
+		record.Value = nil
 		record.ValueOmitted = true
-		x.keepUnremembered(record, value)
 	}
 	return nil
-}
-
-func (x *execution) keepUnremembered(record *pb.Record, value []byte) {
-	if x.returned > steps.ValueBytes {
-		return
-	}
-	if x.unremembered == nil {
-		x.unremembered = map[*pb.Record][]byte{}
-	}
-	x.unremembered[record] = value
 }

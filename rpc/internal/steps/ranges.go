@@ -113,7 +113,11 @@ func (x *execution) list(entries []*coord.Entry, withValues bool, result *pb.Ste
 }
 
 func (x *execution) delete(entries []*coord.Entry, result *pb.StepResult) {
-	if !x.within(len(entries), coord.MaxTransactionKeys, "changed keys") {
+	if len(entries) > coord.MaxTransactionKeys && x.err == nil {
+		x.err = fmt.Errorf("%w: want at most %d changed keys; set a limit that is no higher, and repeat the deletion, "+
+			"or give delete_range an end instead of a limit", coord.ErrTransactionLimit, coord.MaxTransactionKeys)
+	}
+	if x.err != nil {
 		return
 	}
 	for _, e := range entries {

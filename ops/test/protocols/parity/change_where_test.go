@@ -47,13 +47,27 @@ func (c *grpcClient) changePortion(r *pb.ChangeWhereRequest) (*pb.ChangeWhereRes
 	return c.stub.ChangeWhere(c.ctx, r)
 }
 
+// changePatiently is changePortion, and repeats the request after an error that may pass.
+func (c *grpcClient) changePatiently(r *pb.ChangeWhereRequest) (response *pb.ChangeWhereResponse, err error) {
+	temporary := []string{"RATE_LIMIT_EXCEEDED", "CONTENTION", "QUORUM_NOT_REACHED", "DEADLINE_EXCEEDED"}
+	for range 100 {
+		response, err = c.changePortion(r)
+		if !slices.Contains(temporary, grpcResult(err).reason) {
+			break
+		}
+		time.Sleep(time.Second)
+	}
+	return response, err
+}
+
 // changeAll sends each portion twice, as if the first response were lost, and returns the responses to the retries.
 func (c *grpcClient) changeAll(t *testing.T, r *pb.ChangeWhereRequest) (count int, portions []*pb.ChangeWhereResponse) {
 	t.Helper()
+	r = proto.CloneOf(r)
+	r.IdempotencyKey = fmt.Sprint(time.Now().UnixNano())
 	for more := true; more; {
-		r.IdempotencyKey = fmt.Sprint(time.Now().UnixNano())
-		lost := must.Value(c.changePortion(r))(t)
-		retry := must.Value(c.changePortion(r))(t)
+		lost := must.Value(c.changePatiently(r))(t)
+		retry := must.Value(c.changePatiently(r))(t)
 		if lost.IsDuplicate || !retry.IsDuplicate || retry.Count != lost.Count {
 			t.Fatalf("the response is %.200v, and that to its retry %.200v", lost, retry)
 		}
@@ -61,6 +75,9 @@ func (c *grpcClient) changeAll(t *testing.T, r *pb.ChangeWhereRequest) (count in
 		count += int(retry.Count)
 		r.PageToken = retry.NextPageToken
 		more = retry.More
+		if !strings.HasPrefix(r.PageToken, "n") {
+			r.IdempotencyKey += "+"
+		}
 	}
 	return count, portions
 }
@@ -84,12 +101,10 @@ func TestChangeWhereAddsToItsOwnIndexedFieldOnce(t *testing.T) {
 		s.createIndex("d/", "n")
 		c.putJobs(t, keys, func(i int) string { return fmt.Sprintf(`{"n":%d}`, i%7) })
 
-		count, _ := c.changeAll(t, &pb.ChangeWhereRequest{Where: `[["n",">=",0]]`, Patch: `{"add":{"n":10}}`})
+		count, _ := c.changeAll(t, &pb.ChangeWhereRequest{
+			Where: `[["n",">=",0],["done","!=",true]]`, Patch: `{"add":{"n":10},"set":{"done":true}}`,
+		})
 		wantCount(t, "changed keys", count, keys)
-		withLocks := s.Engine().Counters().Transactions.Paths[coord.PathManyKeys]
-		if withLocks > 2 {
-			t.Errorf("%d transactions have too many keys for a round, want only the first and its retry", withLocks)
-		}
 		wantCount(t, "keys that were changed once", c.countWhere(t, `[["n",">=",10],["n","<",20]]`), keys)
 	})
 }
@@ -115,7 +130,7 @@ func TestChangeWhereDeletesExactlyTheMatches(t *testing.T) {
 				wantCount(t, "deleted keys", count, 300)
 				wantCount(t, "remaining matches", c.countWhere(t, where), 0)
 				wantCount(t, "remaining keys", c.countWhere(t, ""), 600)
-				if len(portions) < 3 || len(returned) != 300 || !returned[job(1)] || !returned[job(898)] {
+				if len(portions) != 1 || len(returned) != 300 || !returned[job(1)] || !returned[job(898)] {
 					t.Errorf("%d portions have returned %d records", len(portions), len(returned))
 				}
 			})
@@ -129,44 +144,82 @@ func TestChangeWhereGivesRivalsDifferentJobs(t *testing.T) {
 		"patch in order": {Patch: take, OrderBy: []string{"due"}},
 		"delete":         {Delete: true, OrderBy: []string{"due"}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			cluster.InVirtualTime(t, func(t *testing.T) { takeJobsBesideRivals(t, r) })
-		})
+		for _, each := range []int32{1, 3} {
+			t.Run(fmt.Sprint(name, " by ", each), func(t *testing.T) {
+				t.Parallel()
+				cluster.InVirtualTime(t, func(t *testing.T) {
+					q := newJobQueue(t, 2, 200)
+					r := proto.CloneOf(r)
+					r.Limit = &each
+					taken := q.work(r, 12, 5)
+					wantCount(t, "distinct jobs", len(slices.Compact(taken)), 60*int(each))
+					if len(r.OrderBy) > 0 && taken[0] != job(200-len(taken)) {
+						t.Errorf("%s was taken before its turn", taken[0])
+					}
+				})
+			})
+		}
 	}
 }
 
-func takeJobsBesideRivals(t *testing.T, r *pb.ChangeWhereRequest) {
-	const jobs, rivals = 60, 12
-	c := newCluster(t, cluster.Config{Latency: 100 * time.Microsecond}, 2)
-	var clients []*grpcClient
-	for _, co := range c.Coordinators {
-		s := newSite(t, c, co.Engine(), settings{})
-		s.createIndex("d/", "state", "due")
-		clients = append(clients, connectGRPC(s, "").(*grpcClient))
-	}
-	clients[0].putJobs(t, jobs, dueLast)
-	r.Where = isNew
-	r.Limit = new(int32(1))
-	r.Returning = true
+// jobQueue is some coordinators of a cluster that has jobs.
+type jobQueue struct {
+	t       *testing.T
+	cluster *cluster.Cluster
+	clients []*grpcClient
+}
 
-	taken := make([][]string, rivals)
+func newJobQueue(t *testing.T, coordinators, jobs int) *jobQueue {
+	q := &jobQueue{t: t, cluster: newCluster(t, cluster.Config{Latency: 100 * time.Microsecond}, coordinators)}
+	for _, co := range q.cluster.Coordinators {
+		s := newSite(t, q.cluster, co.Engine(), settings{})
+		s.createIndex("d/", "state", "due")
+		q.clients = append(q.clients, connectGRPC(s, "").(*grpcClient))
+	}
+	q.clients[0].putJobs(t, jobs, dueLast)
+	return q
+}
+
+// work lets workers make some calls each, at all coordinators in turn. It returns the sorted keys that they have taken.
+func (q *jobQueue) work(r *pb.ChangeWhereRequest, workers, calls int) []string {
+	r.Where = isNew
+	r.Returning = true
+	taken := make([][]string, workers)
 	var all sync.WaitGroup
-	for i := range rivals {
+	for i := range workers {
 		all.Go(func() {
-			for range jobs / rivals {
-				response, err := clients[i%2].changePortion(r)
-				if err != nil || response.Count != 1 || response.More {
-					t.Errorf("although jobs are left, the response is %v: %v", response, err)
+			for call := range calls {
+				response, err := q.clients[(i+call)%len(q.clients)].changePortion(r)
+				if err != nil || response.Count != int64(*r.Limit) || response.More {
+					q.t.Errorf("although jobs are left, the response is %v: %v", response, err)
 					return
 				}
-				taken[i] = append(taken[i], response.Records[0].Key)
+				for _, record := range response.Records {
+					taken[i] = append(taken[i], record.Key)
+				}
 			}
 		})
 	}
 	all.Wait()
-	distinct := slices.Compact(slices.Sorted(slices.Values(slices.Concat(taken...))))
-	wantCount(t, "distinct jobs", len(distinct), jobs)
+	return slices.Sorted(slices.Values(slices.Concat(taken...)))
+}
+
+func TestChangeWhereOfThirtyWorkersSharesItsCommits(t *testing.T) {
+	t.Parallel()
+	cluster.InVirtualTime(t, func(t *testing.T) {
+		const workers, calls = 30, 10
+		q := newJobQueue(t, 1, 2*workers*calls)
+		r := &pb.ChangeWhereRequest{Patch: take, OrderBy: []string{"due"}, Limit: new(int32(1))}
+		q.work(r, workers, calls)
+
+		stats := q.cluster.Engine().Transactions.Stats()
+		if jobs := uint64(workers * calls); stats.Commits > jobs/2 || stats.NotApplied > jobs/4 {
+			t.Errorf("%d jobs have taken %d commits, and %d failed attempts", jobs, stats.Commits, stats.NotApplied)
+		}
+		if must.Value(q.clients[0].changePortion(r))(t).Follow == "" {
+			t.Error("the response leads its client to no coordinator")
+		}
+	})
 }
 
 func TestChangeWhereTakesTheFirstKeysOfItsOrder(t *testing.T) {
@@ -279,7 +332,7 @@ func TestChangeWhereThatFindsNothingIsRemembered(t *testing.T) {
 	})
 }
 
-func TestChangeWhereFailsAsAWholePortion(t *testing.T) {
+func TestChangeWhereFailsAsAWhole(t *testing.T) {
 	withGRPC(t, settings{}, func(s *site, c *grpcClient) {
 		c.putJobs(t, 2, dueLast)
 		s.putDocument(job(2), `{"state":"new","due":"soon"}`)
@@ -289,34 +342,6 @@ func TestChangeWhereFailsAsAWholePortion(t *testing.T) {
 			t.Errorf("the error is %v", got)
 		}
 		s.expectValue(job(0), dueLast(0))
-	})
-}
-
-func TestChangeWhereLosesNoLargeRecord(t *testing.T) {
-	withGRPC(t, settings{}, func(s *site, c *grpcClient) {
-		large := fmt.Sprintf(`{"state":"new","text":"%0100000d"}`, 0)
-		s.putDocument(job(0), large)
-		r := &pb.ChangeWhereRequest{Where: isNew, Scan: true, Delete: true, Returning: true, IdempotencyKey: "a"}
-		s.wantReason(r, errOf(c.changePortion(r)), "INVALID_REQUEST")
-		s.expectValue(job(0), large)
-
-		r.Delete = false
-		r.Patch = take
-		s.expectValue(job(0), string(must.Value(c.changePortion(r))(t).Records[0].Value))
-		if retry := must.Value(c.changePortion(r))(t); !retry.Records[0].ValueOmitted || retry.Count != 1 {
-			t.Errorf("the retry returns %.200v", retry)
-		}
-	})
-}
-
-func TestChangeWhereShrinksItsPortionsToTheLimits(t *testing.T) {
-	withGRPC(t, settings{}, func(s *site, c *grpcClient) {
-		const keys = coord.MaxTakenValues + 20
-		c.putJobs(t, keys, dueLast)
-		s.declare("d/", "due")
-		count, _ := c.changeAll(t, &pb.ChangeWhereRequest{Where: isNew, Scan: true, Patch: `{"add":{"due":1000}}`})
-		wantCount(t, "changed keys", count, keys)
-		wantCount(t, "keys with a new value", c.countWhere(t, `[["due",">",0],["due","<=",1000]]`), keys)
 	})
 }
 
@@ -370,26 +395,6 @@ func TestChangeWhereRefusesConditionsThatAnEmptyArgumentHasVoided(t *testing.T) 
 		must.Value(c.changePortion(r))(s.t)
 		s.expectValue(job(0), "")
 	})
-}
-
-func TestChangeWhereQueriesLittleMoreThanASmallPortionTakes(t *testing.T) {
-	for name, r := range map[string]*pb.ChangeWhereRequest{"patch": {Patch: take}, "delete": {Delete: true}} {
-		t.Run(name, func(t *testing.T) {
-			withGRPC(t, settings{}, func(s *site, c *grpcClient) {
-				const keys, perPortion = 100, 8
-				c.putJobs(t, keys, func(int) string { return fmt.Sprintf(`{"state":"new","text":"%08000d"}`, 0) })
-				r.Where = isNew
-				r.Scan = true
-				r.Returning = true
-				r.IdempotencyKey = "first"
-				r.PageToken = must.Value(c.changePortion(r))(s.t).NextPageToken
-
-				r.IdempotencyKey = "second"
-				r.MaxVisited = keys / 2
-				wantCount(t, "changed keys", int(must.Value(c.changePortion(r))(s.t).Count), perPortion)
-			})
-		})
-	}
 }
 
 func TestChangeWhereNeedsAGrantForItsPrefix(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
@@ -81,9 +82,9 @@ func TestChangeWhereCanTurnItsOwnFieldIntoAnArray(t *testing.T) {
 		c.putJobs(s.t, keys, func(i int) string {
 			return fmt.Sprintf(`{"state":"new","due":%d,"tags":"x","text":"%0500d"}`, -i, 0)
 		})
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(12))})
 		count, portions := c.changeAll(s.t, &pb.ChangeWhereRequest{
-			Where: `[["state","=","new"],["tags","=","x"]]`, Patch: `{"set":{"tags":["x"]}}`,
-			Scan: scan, Returning: true,
+			Where: `[["state","=","new"],["tags","=","x"]]`, Patch: `{"set":{"tags":["x"]}}`, Scan: scan,
 		})
 		wantCount(s.t, "changed keys", count, keys)
 		if len(portions) < 2 {
