@@ -149,8 +149,9 @@ a confirmation. If that was interrupted, run the command again to continue it.
 
   coordinator delete -prefix cart/ -where 'state="left"'
 
--where takes a condition as query does. The keys are then deleted in portions,
-each of which is a transaction. Only a terminal is asked for a confirmation.`,
+-where takes a condition as query does. The keys are then deleted in one
+transaction. If they do not fit, the command goes on in portions, or fails with
+-limit or -returning. Only a terminal is asked for a confirmation.`,
 		Flags: g.conn.flags("tenant consistency idempotency-key", append([]cli.Flag{
 			versionFlag(&g.version), g.conn.traceFlag(), yesFlag(&g.yes),
 			stringFlag(&g.prefix, "prefix", "instead of KEY: all keys with this `PREFIX`"),

@@ -34,8 +34,9 @@ as if it had that object. With - as JSON, patch reads standard input.
   coordinator patch -prefix order/ -where 'cents<100' '{"set": {"small": true}}'
 
 With -prefix instead of KEY, each key that meets -where and "where" is patched.
--where takes a condition as query does. The keys change in portions, each of
-which is a transaction.`,
+-where takes a condition as query does. The keys change in one transaction. If
+they do not fit, the command goes on in portions only if repeating it would do
+no harm, and otherwise changes nothing.`,
 		Flags: g.conn.flags("tenant idempotency-key", append([]cli.Flag{
 			g.conn.traceFlag(),
 			stringFlag(&g.prefix, "prefix", "instead of KEY: the keys with this `PREFIX` that meet the conditions"),

@@ -11,8 +11,13 @@ import (
 	"github.com/pairdb/coordinator/rpc/client"
 )
 
-// severalPortions is more keys than one transaction takes.
-const severalPortions = 1100
+// severalPortions is how many documents of largeCounter are more than one transaction can patch.
+const severalPortions = 10
+
+func largeCounter(int) string { return fmt.Sprintf(`{"n":0,"m":0,"text":"%0900000d"}`, 0) }
+
+// creditOnce is a patch that ends the match of counters, and so can go on in portions.
+var creditOnce = client.Edits{Set: map[string]any{"n": -1}, Add: map[string]any{"m": 1}}
 
 var addOne = client.Edits{Add: map[string]any{"n": 1}}
 
@@ -55,57 +60,42 @@ func TestPatchWhereChangesEachKeyOnceDespiteLostResponses(t *testing.T) {
 	t.Parallel()
 	db := pairdbtest.Start(t)
 	c := db.Dial(client.Options{IdempotentWrites: true})
-	storeDocuments(t, db.Client, severalPortions, zeroCounter)
+	storeDocuments(t, db.Client, severalPortions, largeCounter)
 
 	db.LoseResponses(2)
-	if changed := must.Value(c.PatchWhere(t.Context(), counters(), addOne))(t); changed.Count != severalPortions {
+	if changed := must.Value(c.PatchWhere(t.Context(), counters(), creditOnce))(t); changed.Count != severalPortions {
 		t.Errorf("%d keys were patched, want %d", changed.Count, severalPortions)
 	}
-	expectCount(t, c, client.Where{"n": 1}, severalPortions)
+	expectCount(t, c, client.Where{"m": 1}, severalPortions)
 }
 
 func TestRepeatedPatchWhereChangesNothingUnderItsKey(t *testing.T) {
 	t.Parallel()
 	c := pairdbtest.Start(t).Client
-	storeDocuments(t, c, severalPortions, zeroCounter)
+	storeDocuments(t, c, severalPortions, largeCounter)
 
 	s := counters()
-	s.IdempotencyKey = "once"
+	s.IdempotencyKey = strings.Repeat("k", 256)
 	for range 2 {
-		if changed := must.Value(c.PatchWhere(t.Context(), s, addOne))(t); changed.Count != severalPortions {
+		if changed := must.Value(c.PatchWhere(t.Context(), s, creditOnce))(t); changed.Count != severalPortions {
 			t.Errorf("%d keys were patched, want %d", changed.Count, severalPortions)
 		}
+		must.Succeed(t, c.Put(t.Context(), "d/later", []byte(`{"n":0}`)))
 	}
-	expectCount(t, c, client.Where{"n": 1}, severalPortions)
+	expectCount(t, c, client.Where{"m": 1}, severalPortions)
 }
 
-func TestFailedPatchWhereCountsItsEarlierPortions(t *testing.T) {
+func TestPatchWhereThatCouldAddTwiceIsRefusedBeyondATransaction(t *testing.T) {
 	t.Parallel()
 	c := pairdbtest.Start(t).Client
-	storeDocuments(t, c, severalPortions, func(int) string { return `{"n":0,"m":0}` })
-	must.Succeed(t, c.Put(t.Context(), "d/last", []byte(`{"n":0,"m":"text"}`)))
+	storeDocuments(t, c, severalPortions, largeCounter)
 
-	changed, err := c.PatchWhere(t.Context(), counters(), client.Edits{Add: map[string]any{"m": 1}})
+	_, err := c.PatchWhere(t.Context(), counters(), addOne)
 	failed, _ := errors.AsType[*client.Error](err)
-	if !errors.Is(err, client.ErrNotANumber) || failed.Outcome == client.NotApplied || changed.Count == 0 {
-		t.Fatalf("%d keys were patched, with the error %v", changed.Count, err)
+	if !errors.Is(err, client.ErrInvalidRequest) || failed.Outcome != client.NotApplied {
+		t.Errorf("got %v", err)
 	}
-	expectCount(t, c, client.Where{"m": 1}, changed.Count)
-}
-
-func TestDeleteWhereKeepsItsLimitOverSeveralPortions(t *testing.T) {
-	t.Parallel()
-	c := pairdbtest.Start(t).Client
-	storeDocuments(t, c, severalPortions, zeroCounter)
-
-	s := counters()
-	s.Limit = severalPortions - 3
-	s.Returning = true
-	deleted := must.Value(c.DeleteWhere(t.Context(), s))(t)
-	if deleted.Count != s.Limit || len(deleted.Entries) != s.Limit || string(deleted.Entries[0].Value) != `{"n":0}` {
-		t.Errorf("%d keys were deleted, and %d returned, want %d", deleted.Count, len(deleted.Entries), s.Limit)
-	}
-	expectCount(t, c, nil, 3)
+	expectCount(t, c, client.Where{"n": 0}, severalPortions)
 }
 
 func TestZeroValueInASelectionDeletesNothing(t *testing.T) {
@@ -119,7 +109,6 @@ func TestZeroValueInASelectionDeletesNothing(t *testing.T) {
 		"Limit is 0":      func(s *client.Selection) { s.Limit = 0 },
 		"Limit is -1":     func(s *client.Selection) { s.Limit = -1 },
 		"prefix is empty": func(s *client.Selection) { s.Prefix = "" },
-		"at most 240":     func(s *client.Selection) { s.IdempotencyKey = strings.Repeat("k", 241) },
 		"Keys has the":    func(s *client.Selection) { s.Keys = "d/000" },
 	} {
 		s := counters()
@@ -150,19 +139,12 @@ func TestRetryOfAPatchWithALargeResultSaysThatItIsApplied(t *testing.T) {
 	c := pairdbtest.Start(t).Client
 	storeDocuments(t, c, 1, func(int) string { return fmt.Sprintf(`{"n":0,"text":"%070000d"}`, 0) })
 
-	s := counters()
-	s.Returning = true
-	s.IdempotencyKey = "where"
 	one := client.PatchRequest{Key: "d/000", Add: addOne.Add, IdempotencyKey: "one"}
-	must.Value(c.PatchWhere(t.Context(), s, addOne))(t)
 	must.Value(c.PatchReturning(t.Context(), one))(t)
-	_, whereErr := c.PatchWhere(t.Context(), s, addOne)
-	_, oneErr := c.PatchReturning(t.Context(), one)
-	for _, err := range []error{whereErr, oneErr} {
-		failed, _ := errors.AsType[*client.Error](err)
-		if !errors.Is(err, client.ErrRecordNotKept) || failed.Outcome != client.Applied || failed.Key != "d/000" {
-			t.Errorf("got %v", err)
-		}
+	_, err := c.PatchReturning(t.Context(), one)
+	failed, _ := errors.AsType[*client.Error](err)
+	if !errors.Is(err, client.ErrRecordNotKept) || failed.Outcome != client.Applied || failed.Key != "d/000" {
+		t.Errorf("got %v", err)
 	}
-	expectCount(t, c, client.Where{"n": 2}, 1)
+	expectCount(t, c, client.Where{"n": 1}, 1)
 }

@@ -42,8 +42,11 @@ type report struct {
 
 // contendedKeys returns the keys for which a call may compete with others.
 func (c *call) contendedKeys() []string {
-	if commit, ok := c.unary.(*commitCall); ok {
-		return commit.keys
+	switch rpc := c.unary.(type) {
+	case *commitCall:
+		return rpc.keys
+	case *portion:
+		return []string{rpc.request.Prefix}
 	}
 	if c.increment != nil || c.condition != nil || c.keepTTL || c.expiresAt != 0 || c.stampMs != 0 {
 		return []string{c.key}

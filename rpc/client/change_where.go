@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"google.golang.org/grpc"
 
@@ -15,7 +16,7 @@ import (
 type Selection struct {
 	Prefix     string
 	Where      Where
-	OrderBy    []string // OrderBy needs a Limit that fits into one transaction.
+	OrderBy    []string // OrderBy needs a Limit of at most 2,500.
 	Reverse    bool
 	Limit      Optional[int]
 	Scan       bool
@@ -24,13 +25,10 @@ type Selection struct {
 
 	Returning bool   // Returning asks for the patched records, or the deleted ones.
 	Tenant    string // Tenant defaults to Options.Tenant.
-	// IdempotencyKey ensures that each portion takes effect at most once, as in TransactRequest. Later portions use it
-	// with "/1", "/2" and so on appended. So the repetition of a call that has failed continues it.
+	// IdempotencyKey ensures that the call takes effect at most once, as in TransactRequest. The repetition of a call
+	// that has failed between two portions continues it.
 	IdempotencyKey string
 }
-
-// maxKeyOfPortions leaves room for a portion's number in an idempotency key. A longer one would fail halfway.
-const maxKeyOfPortions = 240
 
 // Edits are the changes that PatchWhere makes in each document. The fields are as in PatchRequest.
 type Edits struct {
@@ -46,9 +44,11 @@ type Changed struct {
 
 // PatchWhere patches each key that matches once, even if the patch moves it within an index.
 //
-// The keys change in portions. Each portion is one transaction, which checks Where again, so callers with a Limit of 1
-// never get the same key if the patch ends its match. Options.Timeout applies to each portion. If one fails, the
-// earlier ones stay: the result beside the error describes them, and the error's Outcome is not NotApplied.
+// The keys change in one transaction, which checks Where again. So callers with a Limit of 1 never get the same key if
+// the patch ends its match. A call that does not fit into a transaction fails with ErrInvalidRequest, unless repeating
+// it is harmless: it has neither Limit nor Returning, and only sets and removes, or sets a field that Where then
+// rejects. Such a call goes on in portions, each within Options.Timeout. If one fails, the earlier ones stay: the
+// result beside the error has their Count, and the error's Outcome is InDoubt.
 func (c *Client) PatchWhere(ctx context.Context, s Selection, e Edits) (Changed, error) {
 	patch, malformed := Step{Kind: StepPatch, Set: e.Set, Add: e.Add, Append: e.Append, Remove: e.Remove}.encodePatch()
 	request, refusal := s.message()
@@ -59,7 +59,8 @@ func (c *Client) PatchWhere(ctx context.Context, s Selection, e Edits) (Changed,
 	return c.changeWhere(ctx, &s, request)
 }
 
-// DeleteWhere deletes the keys that match, in portions as PatchWhere does.
+// DeleteWhere deletes the keys that match, as PatchWhere changes them. Without Limit and Returning, it takes any number
+// of keys.
 func (c *Client) DeleteWhere(ctx context.Context, s Selection) (Changed, error) {
 	request, refusal := s.message()
 	if refusal != nil {
@@ -84,10 +85,6 @@ func (s *Selection) message() (*coordinatorpb.ChangeWhereRequest, *Error) {
 	if query.Where == "" {
 		return nil, invalid(true, "Where is empty, want at least one condition")
 	}
-	if len(s.IdempotencyKey) > maxKeyOfPortions {
-		return nil, invalid(true, fmt.Sprintf("IdempotencyKey has %d bytes, want at most %d",
-			len(s.IdempotencyKey), maxKeyOfPortions))
-	}
 
 	request := &coordinatorpb.ChangeWhereRequest{
 		Prefix: query.Prefix, Where: query.Where, OrderBy: s.OrderBy, Reverse: s.Reverse,
@@ -104,7 +101,6 @@ func (c *Client) changeWhere(
 	ctx context.Context, s *Selection, request *coordinatorpb.ChangeWhereRequest,
 ) (changed Changed, _ error) {
 	request.TenantId = cmp.Or(s.Tenant, c.opts.Tenant)
-	var omitted *Error // omitted does not end the call, or its repetition could never get beyond that portion.
 	for number := 0; ; number++ {
 		p := portion{request: request, number: number}
 		if failed := c.changePortion(ctx, &p, s.IdempotencyKey); failed != nil {
@@ -116,19 +112,15 @@ func (c *Client) changeWhere(
 
 		changed.Count += int(p.response.Count)
 		for _, record := range p.response.Records {
-			if record.ValueOmitted {
-				omitted = cmp.Or(omitted, recordNotKept(record.Key))
-				continue
-			}
 			changed.Entries = append(changed.Entries, entryOf(record))
+		}
+		if !p.response.More {
+			return changed, nil
 		}
 
 		request.PageToken = p.response.NextPageToken
-		if request.Limit != nil {
+		if request.Limit != nil { // Only a coordinator of cluster version 8 splits such a call.
 			*request.Limit -= int32(p.response.Count)
-		}
-		if !p.response.More || (request.Limit != nil && *request.Limit <= 0) {
-			return changed, asError(omitted)
 		}
 	}
 }
@@ -139,7 +131,8 @@ func (c *Client) changePortion(ctx context.Context, p *portion, idempotencyKey s
 	defer c.release(call)
 	call.unary = p
 	call.idempotencyKey = idempotencyKey
-	if idempotencyKey != "" && p.number > 0 {
+	if idempotencyKey != "" && p.number > 0 && !strings.HasPrefix(p.request.PageToken, "n") {
+		// Before cluster version 9, no token numbers its portion.
 		call.idempotencyKey = fmt.Sprint(idempotencyKey, "/", p.number)
 	}
 	if err := c.do(ctx, call); err != nil {
@@ -174,7 +167,7 @@ func (p *portion) send(
 	p.request.IdempotencyKey = c.idempotencyKey
 	p.request.StampMs = c.stampMs
 	p.response, err = stub.ChangeWhere(ctx, p.request, options...)
-	c.advice = advice{timed: err == nil, timeMs: p.response.GetTimeMs()}
+	c.advice = advice{follow: p.response.GetFollow(), timed: err == nil, timeMs: p.response.GetTimeMs()}
 	return err
 }
 

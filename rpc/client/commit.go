@@ -20,7 +20,7 @@ import (
 )
 
 // TransactRequest is a transaction: Then runs if all comparisons hold, and Otherwise runs if not.
-// A transaction names at most 1,000 keys, whose values have at most 32 MiB, and stores at most 8 MiB.
+// A transaction names at most 2,500 keys, whose values have at most 32 MiB, and stores at most 8 MiB.
 type TransactRequest struct {
 	Compare         []Comparison
 	Then, Otherwise []Step

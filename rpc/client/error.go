@@ -154,8 +154,6 @@ type Error struct {
 	Key string
 	// Fields has the fields of the unique index after ErrNotUnique.
 	Fields []string
-	// Rest has the keys that a failed Client.DeleteRange has chosen by its Limit, and that may still exist.
-	Rest []string
 	// Duplicate is set if the error is the stored response of an earlier request with the same idempotency key.
 	// Current then describes the key at the time of that request.
 	Duplicate bool

@@ -237,7 +237,7 @@ func matchesOf(page *coordinatorpb.QueryKeysResponse) []Entry {
 // entryOf copies a record out of its response.
 func entryOf(r *coordinatorpb.Record) Entry {
 	return Entry{
-		Key: strings.Clone(r.Key), Value: append([]byte{}, r.Value...), Size: len(r.Value),
+		Key: strings.Clone(r.Key), Value: append([]byte{}, r.Value...), Size: len(r.Value), Omitted: r.ValueOmitted,
 		Version: strings.Clone(r.Version), ExpiresAt: timeOf(r.ExpiresAtMs), Type: strings.Clone(r.Type),
 	}
 }

@@ -55,7 +55,8 @@ class CLI:
                 flags = [f"-where={test}" for test in tests]
                 return int(json.loads(self.command("delete", *flags, prefix=prefix, yes=True, json=True))["deleted"])
             case "patch_where":
-                patch = compact({"where": conditions(where), "add": options.pop("add")})
+                edits = {name: options.pop(name) for name in ("add", "set") if name in options}
+                patch = compact({"where": conditions(where), **edits})
                 printed = self.command("patch", patch, prefix=prefix, json=True, **options)
                 return printed.count("\n") if options.get("returning") else int(json.loads(printed)["patched"])
             case "list":

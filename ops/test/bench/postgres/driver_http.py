@@ -129,8 +129,9 @@ class HTTP:
             count += response["count"]
         return count
 
-    def patch_where(self, add: object, **request: Any) -> int:
-        return self.change("patch-where", **request, patch={"add": add})
+    def patch_where(self, **request: Any) -> int:
+        edits = {name: request.pop(name) for name in ("add", "set") if name in request}
+        return self.change("patch-where", **request, patch=edits)
 
     def delete_where(self, **request: Any) -> int:
         return self.change("delete-where", **request)

@@ -554,11 +554,16 @@ def next_job(d: Data, size: int) -> Job:
 
 @row(TABLE)
 def patch_where(d: Data, size: int) -> Job:
-    """adds to a field in a quarter of the documents, by an index"""
+    """sets a field in a quarter of the documents, by an index"""
     tenant, orders = d.orders(size, "changed", "cents")
     found = sum(map(is_open, orders.values()))
-    one = call("patch_where", [adding(tenant, "views", 1) + IS_OPEN], prefix="order/", where=OPEN, add={"views": 1})
-    return repeated(tenant, max(found, 1), found, lambda: one)
+
+    def make() -> Call:
+        views = next(d.serial)
+        sql = f"UPDATE {tenant} SET doc = jsonb_set(doc, '{{views}}', '{views}')" + IS_OPEN
+        return call("patch_where", [sql], prefix="order/", where=OPEN, set={"views": views})
+
+    return repeated(tenant, max(found, 1), found, make)
 
 
 @row(TABLE)

@@ -110,6 +110,38 @@ func TestContendedCallsMeetAtOneCoordinator(t *testing.T) {
 	}
 }
 
+func TestWorkersOfAQueueMeetAtOneCoordinator(t *testing.T) {
+	t.Parallel()
+	withEngines(t, func(t *testing.T, p *pair, engines []*engine) {
+		const workers, each = 8, 10
+		for i := range workers * each {
+			p.Put(fmt.Sprintf("job/%02d", i), `{"state":"new"}`)
+		}
+		c := p.client(client.Options{})
+		takeJobs := func() {
+			var all sync.WaitGroup
+			for range workers {
+				all.Go(func() {
+					next := client.Selection{Prefix: "job/", Where: client.Where{"state": "new"}, Scan: true, Limit: 1}
+					for range each / 2 {
+						if taken, err := c.DeleteWhere(t.Context(), next); taken.Count != 1 {
+							t.Errorf("no job was taken: %v", err)
+						}
+					}
+				})
+			}
+			all.Wait()
+		}
+
+		takeJobs()
+		takeUpdates(engines)
+		takeJobs()
+		if counts := takeUpdates(engines); slices.Min(counts) > 0 || slices.Max(counts) == 0 {
+			t.Errorf("the coordinators got %v transactions", counts)
+		}
+	})
+}
+
 func TestAContendedKeyLeavesAFaultyCoordinator(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()

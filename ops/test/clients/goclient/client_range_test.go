@@ -131,70 +131,24 @@ func TestDeleteRangeContinues(t *testing.T) {
 	})
 }
 
-func TestRestOfAFailedDeleteRangeHasOnlyTheChosenKeys(t *testing.T) {
-	for reverse, beyond := range map[bool]string{false: "k1005", true: "k0000"} {
+func TestDeleteRangeWithALimitIsOneTransaction(t *testing.T) {
+	for reverse, left := range map[bool]string{false: "k4", true: "k0"} {
 		inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
-			for i := range 1006 {
-				e.put(t, fmt.Sprintf("k%04d", i), "v")
+			for i := range 5 {
+				e.put(t, fmt.Sprint("k", i), "v")
 			}
-			var refusing atomic.Bool
-			refusing.Store(true)
-			e.before = func(_, _ bool, key string) error {
-				if refusing.Load() && key == "k0500" {
-					return &coord.WriteError{Outcome: coord.NotApplied, Err: coord.ErrTenantNotFound}
-				}
-				return nil
+			before := e.Transactions.Stats().Committed
+			n := must.Value(c.DeleteRange(t.Context(), client.Range{Prefix: "k", Reverse: reverse, Limit: 4}))(t)
+			if commits := e.Transactions.Stats().Committed - before; n != 4 || commits != 1 {
+				t.Errorf("%d transactions have deleted %d keys, want one for all 4", commits, n)
 			}
-			n, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Reverse: reverse, Limit: 1005})
-			failed, ok := errors.AsType[*client.Error](err)
-			if !ok || n != 999 || len(failed.Rest) != 6 {
-				t.Fatalf("%d, %#v, want 999, and as the rest the refused key and the second batch", n, err)
-			}
-
-			refusing.Store(false)
-			const later = "k0501"
-			e.put(t, later, "v")
-			must.Succeed(t, c.DeleteMany(t.Context(), failed.Rest))
-			var left []string
 			for key := range c.Keys(t.Context(), "k") {
-				left = append(left, key)
-			}
-			if want := []string{min(later, beyond), max(later, beyond)}; !slices.Equal(left, want) {
-				t.Errorf("%q are left, want %q", left, want)
+				if key != left {
+					t.Errorf("%s is left, want only %s", key, left)
+				}
 			}
 		})
 	}
-}
-
-func TestCanceledDeleteRangeHasItsRest(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, e *engine, c *client.Client) {
-		for i := range 1006 {
-			e.put(t, fmt.Sprintf("k%04d", i), "v")
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		e.before = func(_, _ bool, key string) error {
-			if key == "k0999" {
-				cancel()
-			}
-			return nil
-		}
-		n, err := c.DeleteRange(ctx, client.Range{Prefix: "k", Limit: 1005})
-		failed, ok := errors.AsType[*client.Error](err)
-		if !ok || !errors.Is(err, context.Canceled) || n+len(failed.Rest) != 1005 {
-			t.Errorf("%d, %#v", n, err)
-		}
-	})
-}
-
-func TestDeleteRangeWhoseListingFailsHasNoRest(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T, e *engine, _ *client.Client) {
-		c := withFailingPages(t, e, 2)
-		n, err := c.DeleteRange(t.Context(), client.Range{Prefix: "k", Limit: 4})
-		failed, ok := errors.AsType[*client.Error](err)
-		if !ok || n != 0 || failed.Outcome != client.NotApplied || failed.Rest != nil {
-			t.Errorf("%d, %#v", n, err)
-		}
-	})
 }
 
 func TestRangesOnTheCommandLine(t *testing.T) {

@@ -1,17 +1,22 @@
 """Patches and deletions by a query, and the records that a change returns."""
 
+import json
+import re
+import time
 from typing import Any
 
 import pytest
-from conftest import Connect, Relay, failure
+from conftest import Connect, Relay, Serve, failure
 from test_increments import contents, transact
 from test_queries import ROUTE
+from test_retries import adding
 
-from pairdb import Changed, Client, NotANumber, Patch, op, path
+from pairdb import Changed, Client, Patch, op, path
 from pairdb.testing import Cluster
 
-PADDING = "x" * 30_000
-"""Two such records fill a portion that returns them."""
+PADDING = "x" * 900_000
+"""Ten such records are more than one transaction can patch."""
+TEN = {f"k{key}": {"on": True, "n": 0, "pad": PADDING} for key in range(10)}
 
 
 def test_next_job_is_taken_in_one_request(blocking: Client, connect: Connect, relay: Relay) -> None:
@@ -30,34 +35,81 @@ def test_deletion_returns_its_records_only_on_request(db: Client) -> None:
     assert list(db.keys()) == ["k3"]
 
 
-@pytest.mark.parametrize(("limit", "want"), [(None, "11111"), (3, "11100")])
-def test_portions_add_up_despite_lost_responses(db: Client, cluster: Cluster, limit: int | None, want: str) -> None:
-    db.put_many({f"k{key}": {"n": 0, "pad": PADDING} for key in "abcde"})
+def credit(db: Client, **options: Any) -> Changed:
+    return db.patch_where("k", {"on": True}, add={"n": 1}, set={"on": False}, scan=True, **options)
+
+
+def test_portions_add_up_despite_lost_responses(db: Client, cluster: Cluster) -> None:
+    db.put_many(TEN)
     cluster.lose_responses(2)
-    done = db.patch_where("k", {"n": op({">=": 0})}, add={"n": 1}, limit=limit, returning=True, scan=True)
-    assert (done.count, len(done.entries)) == (want.count("1"), want.count("1"))
-    assert "".join(str(entry.json()["n"]) for entry in db.range()) == want
+    assert (credit(db).count, db.count("", {"n": 1}, scan=True)) == (10, 10)
 
 
-def test_repeated_call_with_its_key_changes_nothing(db: Client) -> None:
-    db.put_many({f"k{key}": {"n": 0, "pad": PADDING} for key in "abcde"})
-    for _ in range(2):
-        done = db.patch_where("k", {"n": op({">=": 0})}, add={"n": 1}, returning=True, scan=True, idempotency_key="k")
-        assert [entry.json()["n"] for entry in done.entries] == [1] * 5
-    assert db.count("", {"n": 1}, scan=True) == 5
+def test_repeated_call_with_its_key_changes_nothing(db: Client, connect: Connect, relay: Relay) -> None:
+    db.put_many(TEN)
+    assert credit(connect(relay.address), idempotency_key="once").count == 10
+    assert set(relay.take(rb"(?i)idempotency.key[:=] ?([^\s&]+)")) == {b"once"}
+    db.put("k0", {"on": True, "n": 1})
+    assert (credit(db, idempotency_key="once").count, db.count("", {"n": 1}, scan=True)) == (10, 10)
 
 
-def test_key_without_room_for_the_portions_changes_nothing(db: Client) -> None:
-    db.put_many({f"k{key}": {"n": 0, "pad": PADDING} for key in "abcde"})
-    error = failure(db.delete_where, "k", {"n": 0}, returning=True, scan=True, idempotency_key="é" * 128)
-    assert (error.reason, error.outcome, error.count) == ("INVALID_REQUEST", "not_applied", 0)
+def test_failure_reports_the_earlier_portions(db: Client, connect: Connect, relay: Relay) -> None:
+    db.put_many(TEN)
+    relay.requests = lambda data: data.replace(b'"n3.', b'"x3.')
+    error = failure(credit, connect(relay.address))
+    assert (error.reason, error.outcome) == ("INVALID_REQUEST", "in_doubt")
+    assert 0 < error.count == db.count("", {"n": 1}, scan=True)
 
 
-def test_failure_reports_the_earlier_portions(db: Client) -> None:
-    db.put_many({f"k{key}": {"on": True, "n": "text" if key == "e" else 0, "pad": PADDING} for key in "abcde"})
-    error = failure(db.patch_where, "k", {"on": True}, add={"n": 1}, returning=True, scan=True)
-    assert (type(error), error.outcome, error.count) == (NotANumber, "in_doubt", db.count("", {"n": 1}, scan=True))
-    assert error.count
+@pytest.mark.parametrize("options", [{"limit": 10}, {"returning": True}])
+def test_call_that_cannot_go_on_in_portions_changes_nothing(blocking: Client, options: dict[str, Any]) -> None:
+    blocking.put_many(TEN)
+    error = failure(credit, blocking, **options)
+    assert (error.reason, error.outcome) == ("INVALID_REQUEST", "not_applied")
+    assert blocking.count("", {"n": 0}, scan=True) == 10
+
+
+def test_retry_gets_its_large_record(db: Client, cluster: Cluster) -> None:
+    db.put("k", TEN["k0"])
+    cluster.lose_responses(1)
+    assert [entry.json() for entry in db.delete_where("k", {"n": 0}, returning=True, scan=True).entries] == [TEN["k0"]]
+
+
+def test_call_that_an_older_coordinator_splits_keeps_its_limit(db: Client, connect: Connect, relay: Relay) -> None:
+    db.put_many({f"k{key}": {"on": True} for key in range(5)})
+    sent: list[int] = []
+
+    def one_key(data: bytes) -> bytes:
+        sent.extend(map(int, re.findall(rb'"limit":(\d)', data)))
+        return re.sub(rb'"limit":\d', b'"limit":1', data)
+
+    def split(data: bytes) -> bytes:
+        done = b'"more":false,'
+        if done not in data or sent[-1] == 1:
+            return data
+        head, _, body = data.partition(b"\r\n\r\n")
+        body = json.dumps(json.loads(body) | {"more": True, "next_page_token": "100.k"}).encode()
+        return re.sub(rb"(?i)content-length: \d+", b"Content-Length: %d" % len(body), head) + b"\r\n\r\n" + body
+
+    relay.requests, relay.responses = one_key, split
+    done = credit(connect(relay.address), limit=3, returning=True, idempotency_key="once")
+    assert (sent, [entry.key for entry in done.entries]) == ([3, 2, 1], ["k0", "k1", "k2"])
+
+
+def test_workers_follow_the_hint_for_their_prefix(
+    cluster: Cluster, serve: Serve, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pairdb._addresses.monotonic", lambda: 0)
+    relays = [Relay(cluster, serve) for _ in range(2)]
+    for relay in relays:
+        relay.responses = adding(f"PairDB-Follow: token\r\nPairDB-Time-Ms: {int(time.time() * 1000)}")
+    db = connect([relay.address for relay in relays])
+    credit(db, limit=1)
+    for relay in relays:
+        relay.sent.clear()
+    for _ in range(20):
+        credit(db, limit=1)
+    assert sorted(len(relay.take(b"patch-where")) for relay in relays) == [0, 20]
 
 
 def test_patch_creates_its_key_and_returns_it(db: Client) -> None:
@@ -75,12 +127,8 @@ def test_steps_take_initial_and_returning(db: Client) -> None:
     assert (entry and entry.text, contents(db)) == ('{"n":1}', {"a": '{"n":6}', "b": '{"n":1}'})
 
 
-@pytest.mark.parametrize("by_query", [False, True])
-def test_retry_without_its_large_record_says_applied(db: Client, cluster: Cluster, by_query: bool) -> None:
-    db.put("k", {"n": 0, "pad": PADDING * 3})
+def test_retry_without_its_large_record_says_applied(db: Client, cluster: Cluster) -> None:
+    db.put("k", TEN["k0"])
     cluster.lose_responses(1)
-    if by_query:
-        error = failure(db.patch_where, "k", {"n": 0}, add={"n": 1}, returning=True, scan=True)
-    else:
-        error = failure(db.patch, "k", add={"n": 1}, returning=True)
+    error = failure(db.patch, "k", add={"n": 1}, returning=True)
     assert (error.reason, error.outcome, db.count("", {"n": 1}, scan=True)) == ("RECORD_NOT_KEPT", "applied", 1)

@@ -64,7 +64,7 @@ def test_large_range_that_keeps_changing_is_refused(pairdb_client: Client) -> No
     assert len(runs) == 3
 
 
-def test_delete_range_exceeds_a_transaction(cluster: Cluster, db: Client) -> None:
+def test_delete_range_exceeds_a_batch(cluster: Cluster, db: Client) -> None:
     db.put_many({f"k{i}": "" for i in range(1010)} | {"l": ""}, timeout=60)
     for prefix, limit in [("", 1), ("k", 0)]:
         with pytest.raises(InvalidRequest):
@@ -89,35 +89,14 @@ def test_failed_delete_range_has_its_count(relay: Relay, connect: Connect, db: C
     assert (failed.value.count, failed.value.outcome, len(list(db.keys()))) == (1000, "in_doubt", 10)
 
 
-@pytest.mark.parametrize(("reverse", "beyond"), [(False, "k1005"), (True, "k0000")])
-def test_rest_of_a_failed_delete_range_has_only_the_chosen_keys(
-    relay: Relay, connect: Connect, db: Client, reverse: bool, beyond: str
+@pytest.mark.parametrize(("reverse", "left"), [(False, "k3"), (True, "k0")])
+def test_delete_range_with_a_limit_is_one_transaction(
+    cluster: Cluster, relay: Relay, connect: Connect, db: Client, reverse: bool, left: str
 ) -> None:
-    db.put_many({f"k{i:04}": "" for i in range(1006)}, timeout=60)
-    refuse_second_batch(relay)
-    with pytest.raises(PairDBError) as failed:
-        connect(relay.address).delete_range("k", reverse=reverse, limit=1005, timeout=60)
-
-    later = ["k0002+", "k1002+"]
-    db.put_many(dict.fromkeys(later, ""))
-    db.delete_many(failed.value.rest)
-    assert (failed.value.count, len(failed.value.rest), list(db.keys())) == (1000, 5, sorted([*later, beyond]))
-
-
-def test_rest_lacks_the_deleted_keys_of_a_failed_batch(relay: Relay, connect: Connect, db: Client) -> None:
-    db.put_many(dict.fromkeys(["k1", "k2", "k3", "k4"], ""))
-    relay.requests = lambda data: data.replace(b'"k2"', b'""  ')
-    with pytest.raises(PairDBError) as failed:
-        connect(relay.address).delete_range("k", limit=3)
-    assert (failed.value.count, failed.value.rest, list(db.keys())) == (2, ["k2"], ["k2", "k4"])
-
-
-def test_delete_range_whose_listing_fails_has_no_rest(relay: Relay, connect: Connect, db: Client) -> None:
-    db.put_many({f"k{i:04}": "" for i in range(1006)}, timeout=60)
-    relay.requests = lambda data: data.replace(b"/keys?", b"/kegs?") if relay.sent.count(b"/keys?") > 1 else data
-    with pytest.raises(PairDBError) as failed:
-        connect(relay.address).delete_range("k", limit=1005, timeout=60)
-    assert (failed.value.outcome, failed.value.rest, len(list(db.keys()))) == ("not_applied", [], 1006)
+    db.put_many({f"k{i}": "" for i in range(4)})
+    cluster.lose_responses(1)
+    assert connect(relay.address).delete_range("k", reverse=reverse, limit=3) == 3
+    assert (set(relay.take(rb"transact|batch/write")), list(db.keys())) == ({b"transact"}, [left])
 
 
 @pytest.mark.parametrize("reverse", [False, True])

@@ -106,7 +106,6 @@ export async function deleteMany(
   transport: Transport,
   keys: Iterable<string> | AsyncIterable<string>,
   options: DeleteManyOptions,
-  onFailures?: (failures: Failures) => void,
 ) {
   const { consistency = transport.consistency } = options;
   let deleted = 0;
@@ -116,7 +115,6 @@ export async function deleteMany(
     const failures = await writeBatch(transport, batch, { ...options, consistency });
     deleted += batch.length - failures.size;
     if (failures.size === 0) return;
-    onFailures?.(failures);
     const errors = [...failures.values()];
     throw errors.find((error) => error.outcome === "in_doubt") ?? errors[0]!;
   }
@@ -128,24 +126,6 @@ export async function deleteMany(
     const outcome = deleted > 0 ? "in_doubt" : (expected(error).outcome ?? "not_applied");
     throw amend(expected(error), { outcome, count: deleted });
   }
-}
-
-/** Is like `deleteMany`, but lists all keys first, because a limit reaches further after each deletion. */
-export async function deleteFirst(transport: Transport, listing: AsyncIterable<string>, options: DeleteManyOptions) {
-  let chosen: string[] = [];
-  async function* keys(): AsyncIterable<string> {
-    chosen = await Array.fromAsync(listing);
-    yield* chosen;
-  }
-  let failed: string[] = [];
-  function noteFailures(failures: Failures): void {
-    failed = [...failures.keys()];
-  }
-  return deleteMany(transport, keys(), options, noteFailures).catch((error: unknown) => {
-    const { count = 0 } = expected(error);
-    const rest = failed.concat(chosen.slice(count + failed.length));
-    throw rest.length > 0 ? amend(expected(error), { rest }) : error;
-  });
 }
 
 /** Writes some items in one request, and repeats those that fail temporarily. Each failure has its own outcome. */

@@ -1,6 +1,7 @@
-// Patches and deletions of all keys that a query finds. Each request changes one portion of them, atomically.
+// Patches and deletions of all keys that a query finds.
 
-import { amend, invalid, PairDBError, recordNotKept } from "./errors.js";
+import { withoutValue } from "./commit.js";
+import { amend, PairDBError } from "./errors.js";
 import { readJson, type Reply } from "./http.js";
 import { MAX_NUMBER } from "./keys.js";
 import type { WriteOptions } from "./options.js";
@@ -13,7 +14,7 @@ import type { Filter } from "./where.js";
 export interface DeleteWhereOptions<T = unknown> extends OrderOptions<T>, WriteOptions {
   /** It must not be empty. */
   where: Filter<T>;
-  /** The most keys to change. The default is all. `orderBy` needs a limit that fits one portion. */
+  /** The most keys to change. The default is all. `orderBy` needs a limit of at most 2,500. */
   limit?: number | undefined;
   /** The result has the entries. */
   returning?: boolean | undefined;
@@ -28,12 +29,8 @@ export interface Changed {
   entries: Entry[];
 }
 
-/** Leaves room for a portion's number in an idempotency key. A longer one would fail halfway. */
-const MAX_KEY_BYTES = 240;
-
 interface PortionBody {
   count: number;
-  more?: boolean;
   next_page_token?: string;
   records?: RecordBody[];
   advice?: string;
@@ -48,38 +45,31 @@ export function deleteWhere(transport: Transport, options: DeleteWhereOptions): 
   return change(transport, "delete-where", options);
 }
 
+/** Sends the request, and repeats it for each further portion. */
 async function change(transport: Transport, path: string, options: DeleteWhereOptions, ...patch: string[]) {
-  const { limit = Infinity, returning, idempotencyKey: chosen } = options;
-  const keyBytes = Buffer.byteLength(chosen ?? "");
-  if (keyBytes > MAX_KEY_BYTES) throw invalid(`idempotencyKey has ${keyBytes} bytes, want at most ${MAX_KEY_BYTES}`);
+  const { limit, prefix, returning, idempotencyKey: chosen } = options;
   const selection = new Selection(transport, options, { returning });
-  let count = 0;
-
-  function send(number: number, page_token: string | undefined): Promise<PortionBody> {
-    // A repetition of the whole call must give each portion the key that it had before.
-    const guard = transport.guard({ ...options, idempotencyKey: chosen && number ? `${chosen}/${number}` : chosen });
-    const left = limit === Infinity ? undefined : Math.min(limit - count, MAX_NUMBER);
-    const request = selection.request(path, { limit: left, page_token }, ...patch);
-    return transport.send({ ...request, write: true, guard, read: readPortion }, options);
-  }
-
-  const records: RecordBody[] = [];
-  try {
-    let portion: PortionBody | undefined;
-    for (let number = 0; !portion || (portion.more && count < limit); number++) {
-      portion = await send(number, portion?.next_page_token);
-      selection.logAdvice(portion);
-      count += portion.count;
-      records.push(...(portion.records ?? []));
+  const done: Changed = { count: 0, entries: [] };
+  let page_token = "";
+  for (let number = 0; number === 0 || page_token; number++) {
+    // Before cluster version 9, no token numbers its portion, and a coordinator may split any call.
+    const idempotencyKey = chosen && /^\d/.test(page_token) ? `${chosen}/${number}` : chosen;
+    const fields = { limit: limit && Math.min(limit - done.count, MAX_NUMBER), page_token: page_token || undefined };
+    const guard = transport.guard({ ...options, idempotencyKey });
+    const request = { ...selection.request(path, fields, ...patch), write: true, guard, contends: [prefix] };
+    const portion = await transport.send({ ...request, read: readPortion }, options).catch((error: unknown) => {
+      const { count } = done;
+      throw error instanceof PairDBError ? amend(error, { count, outcome: count ? "in_doubt" : error.outcome }) : error;
+    });
+    selection.logAdvice(portion);
+    done.count += portion.count;
+    for (const record of portion.records ?? []) {
+      const entry = transport.values.entry(record.key, record);
+      done.entries.push(record.value_omitted ? withoutValue(entry) : entry);
     }
-  } catch (error) {
-    throw error instanceof PairDBError ? amend(error, { count, outcome: count ? "in_doubt" : error.outcome }) : error;
+    page_token = portion.next_page_token ?? "";
   }
-
-  // This error says "applied", so it must wait until all portions are.
-  const omitted = records.find((record) => record.value_omitted);
-  if (omitted) throw recordNotKept(omitted.key, count);
-  return { count, entries: records.map((record) => transport.values.entry(record.key, record)) };
+  return done;
 }
 
 /** A proxy's page may have the status 200, and be JSON too. */

@@ -1,6 +1,6 @@
 import { type Aggregate, aggregate, type AggregateOptions, type CountByOptions, type Group } from "./aggregate.js";
 import { checked, checkedDeletion, expect, FIELD_LIST, FUNCTION, ITERABLE, TENANT } from "./arguments.js";
-import { deleteFirst, deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
+import { deleteMany, type DeleteManyOptions, getMany, putMany, type PutManyOptions } from "./batch.js";
 import { brand } from "./brand.js";
 import { type Changed, deleteWhere, type DeleteWhereOptions, patchWhere, type PatchWhereOptions } from "./change.js";
 import { commit, type Committed, increment, type IncrementOptions, type Program } from "./commit.js";
@@ -108,7 +108,9 @@ export class Client implements Disposable {
 
   /**
    * Applies the edits of `patch` to the keys that a query finds, once to each, and only while it still matches.
-   * The keys change in portions. Each is one transaction, and has its own `timeout`. An error keeps the earlier
+   * The keys change in one transaction, of up to 2,500. A call that does not fit fails with `INVALID_REQUEST`, unless
+   * repeating it is harmless: it has neither `limit` nor `returning`, and only sets and removes, or sets a field that
+   * `where` then rejects. Such a call goes on in portions, each with its own `timeout`. An error keeps the earlier
    * portions, and has their `count`.
    *
    * @example
@@ -118,7 +120,10 @@ export class Client implements Disposable {
     return patchWhere(this.#transport, checked("patchWhere", options as PatchWhereOptions, arguments[1]));
   }
 
-  /** Deletes the keys that a query finds, each only while it still matches, in portions as `patchWhere` does. */
+  /**
+   * Deletes the keys that a query finds, each only while it still matches, as `patchWhere` changes them.
+   * Without `limit` and `returning`, the call takes any number of keys.
+   */
   async deleteWhere<T = unknown>(options: DeleteWhereOptions<T>): Promise<Changed> {
     return deleteWhere(this.#transport, checked("deleteWhere", options as DeleteWhereOptions, arguments[1]));
   }
@@ -163,18 +168,20 @@ export class Client implements Disposable {
   }
 
   /**
-   * Lists and deletes a range of any size, and returns the number of keys. Unlike the step `deleteRange`, this is not
-   * atomic: keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone.
-   * If the error has a `rest`, pass it to `deleteMany`, and otherwise repeat the call. With a `limit`, the call
-   * holds the names of its keys in memory.
+   * Deletes a range, and returns the number of keys. With a `limit`, the call is the transaction of one step
+   * `deleteRange`, and deletes all of its keys or none. Without one, it deletes any number of keys, and is not atomic:
+   * keys that are written meanwhile may stay. An error has the `count` of the keys that are certainly gone, and
+   * repeating the call finishes the work.
    */
   async deleteRange(range: KeyRange, options: DeleteManyOptions = {}): Promise<number> {
     const bounds = checkedDeletion(range);
     const deletion = checked("deleteRange", options, arguments[2]);
     if (!(bounds.prefix || bounds.start || bounds.end)) throw invalid("deleteRange needs a prefix, a start or an end");
-    const listing = this.keys({ ...bounds, signal: deletion.signal, timeout: deletion.timeout });
-    if (bounds.limit) return deleteFirst(this.#transport, listing, deletion);
-    return deleteMany(this.#transport, listing, deletion);
+    const { signal, timeout, consistency } = deletion;
+    if (!bounds.limit) return deleteMany(this.#transport, this.keys({ ...bounds, signal, timeout }), deletion);
+    if (consistency === "all") throw invalid('deleteRange with a limit is a transaction, so its level cannot be "all"');
+    const { results } = await commit(this.#transport, { then: [{ deleteRange: bounds }] }, deletion);
+    return results[0]!.deleted!;
   }
 
   /**

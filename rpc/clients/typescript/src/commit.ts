@@ -172,7 +172,7 @@ function decodeRange(values: Values, body: RangeBody, namesOnly: boolean): StepR
 }
 
 /** Makes each use of an entry's value throw. */
-function withoutValue<T extends Entry>(entry: T): T {
+export function withoutValue<T extends Entry>(entry: T): T {
   const get = () => {
     // The commit has succeeded. A PairDBError would tell a handler that it has failed, and may be sent again.
     throw new RangeError(

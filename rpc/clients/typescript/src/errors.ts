@@ -89,8 +89,6 @@ export class PairDBError extends Error {
   declare readonly fields?: readonly string[];
   /** How many keys `patchWhere`, `deleteWhere`, `deleteMany` or `deleteRange` has certainly changed. */
   declare readonly count?: number;
-  /** The keys that a failed `deleteRange` has chosen by its `limit`, and that may still exist. */
-  declare readonly rest?: readonly string[];
   /** The error is the stored response to an earlier request with the same idempotency key. */
   declare readonly duplicate?: boolean;
 
@@ -136,9 +134,9 @@ export function invalid(message: string, cause?: unknown): PairDBError {
 }
 
 /** Returns the error of a patch whose `returning` gets no record, because a receipt or a response had no room. */
-export function recordNotKept(key: string, count = 1): PairDBError {
+export function recordNotKept(key: string): PairDBError {
   const message = `${JSON.stringify(key)} is patched, but too large to be returned: get the key`;
-  return new PairDBError("RECORD_NOT_KEPT", message, { outcome: "applied", key, count });
+  return new PairDBError("RECORD_NOT_KEPT", message, { outcome: "applied", key, count: 1 });
 }
 
 export function hasReason(error: unknown, ...reasons: Reason[]): error is PairDBError {

@@ -32,7 +32,7 @@ export interface Transaction {
   get(key: string): Promise<Entry | undefined>;
   /**
    * Reads keys as `get` of each would, but with one request. The result has no absent keys. Values beyond the 4 MiB of
-   * one response are fetched separately. A transaction has at most 1,000 keys.
+   * one response are fetched separately. A transaction has at most 2,500 keys.
    */
   getMany(keys: Iterable<string> & object): Promise<Map<string, Entry>>;
   /**

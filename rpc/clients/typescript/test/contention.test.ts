@@ -45,6 +45,8 @@ test("updates follow a report until the coordinator fails, and other calls sprea
   assert.deepEqual(await hostsOf(() => client.increment("n")), [addresses[0]]);
   assert.deepEqual(await hostsOf(() => client.put("n", 1, { ifPresent: true })), [addresses[0]]);
   assert.deepEqual(await hostsOf(() => client.put("hot", 1)), [addresses[0]]);
+  const job = { prefix: "job/", where: { state: "new" }, scan: true, limit: 1 };
+  assert.deepEqual(await hostsOf(() => client.deleteWhere(job)), [addresses[0]]);
   assert.equal((await hostsOf(() => client.put("n", 1, { idempotent: false }))).length, 3);
   down = addresses[0];
   assert.deepEqual(await hostsOf(() => client.increment("n")), [addresses[1]]);

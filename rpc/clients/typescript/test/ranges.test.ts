@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
-import type { Entry, PairDBError, Step, Transaction } from "../src/index.js";
+import type { Entry, Step, Transaction } from "../src/index.js";
 import { cluster, collect, proxied } from "./support.js";
 
 const db = cluster.client;
@@ -58,7 +58,7 @@ test("a lease is required even without an await", async () => {
   await assert.rejects(write, { reason: "LEASE_LOST", outcome: "not_applied" });
 });
 
-test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
+test("deleteRange exceeds a batch, and repeats failed keys", async () => {
   await db.putMany(Array.from({ length: 1011 }, (_, i) => [i ? `k${i}` : "l", ""] as const));
   for (const range of [{ limit: 1 }, { prefix: "k", limit: 0 }, { start: "k", edn: "l" }]) {
     await assert.rejects(db.deleteRange(range), { reason: "INVALID_REQUEST", outcome: "not_applied" });
@@ -70,39 +70,15 @@ test("deleteRange exceeds a transaction, and repeats failed keys", async () => {
 });
 
 for (const reverse of [false, true]) {
-  test(`the rest of a failed deleteRange has its keys, ${reverse ? "in reverse" : "forwards"}`, async () => {
-    const keys = Array.from({ length: 506 }, (_, i) => `k${1000 + i}`);
-    await db.putMany(keys.map((key) => [key, ""] as const));
-    let batches = 0;
-    const { client } = proxied((pass, request) => {
-      // The first key becomes invalid. The others of its batch are deleted, and the second batch is not sent.
-      if (request.url.endsWith("batch/write") && ++batches === 1) {
-        request.body = Buffer.from(String(request.body).replace(/"k1\d+"/, '""'));
-      }
-      return pass();
-    });
-    const deletion = client.deleteRange({ prefix: "k", reverse, limit: 505 }, { timeout: 60_000 });
-    const { count, rest } = await deletion.then(
-      () => assert.fail("no key was refused"),
-      (error: PairDBError) => error,
-    );
-    await db.putMany({ "k1002+": "", "k1502+": "" });
-    await db.deleteMany(rest!);
-    assert.deepEqual([count, rest!.length], [499, 6]);
-    assert.deepEqual(await collect(db.keys()), ["k1002+", "k1502+", keys.at(reverse ? 0 : -1)].toSorted());
+  test(`deleteRange with a limit is one transaction, ${reverse ? "in reverse" : "forwards"}`, async () => {
+    await db.putMany({ k0: "", k1: "", k2: "", k3: "" });
+    const { client, seen } = proxied();
+    const range = { prefix: "k", reverse, limit: 3 };
+    await assert.rejects(client.deleteRange(range, { consistency: "all" }), { reason: "INVALID_REQUEST" });
+    assert.deepEqual([await client.deleteRange(range), seen.length], [3, 1]);
+    assert.deepEqual(await collect(db.keys()), [reverse ? "k0" : "k3"]);
   });
 }
-
-test("a deleteRange whose listing fails has no rest", async () => {
-  await db.putMany(Array.from({ length: 1006 }, (_, i) => [`k${1000 + i}`, ""] as const));
-  let pages = 0;
-  const { client } = proxied((pass, { url }) =>
-    url.includes("/keys?") && ++pages === 2 ? new Response("", { status: 400 }) : pass(),
-  );
-  const deletion = client.deleteRange({ prefix: "k", limit: 1005 }, { timeout: 60_000 });
-  await assert.rejects(deletion, ({ outcome, rest }: PairDBError) => outcome === "not_applied" && rest === undefined);
-  assert.equal((await collect(db.keys())).length, 1006);
-});
 
 test("the limit of a range may exceed 32 bits", async () => {
   await db.put("a", "");

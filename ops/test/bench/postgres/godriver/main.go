@@ -108,7 +108,7 @@ type call struct {
 	Keys, By, Sum, Max               []string
 	Doc                              json.RawMessage
 	Docs                             map[string]json.RawMessage
-	Add                              map[string]any
+	Add, Set                         map[string]any
 	Where                            client.Where
 	AnyOf                            []client.Where `json:"any_of"`
 	OrderBy                          []string       `json:"order_by"`

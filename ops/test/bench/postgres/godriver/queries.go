@@ -31,7 +31,7 @@ func (db *tenant) makeQuery(ctx context.Context, c *call) (int, error) {
 	case "aggregate":
 		return total(db.Aggregate(ctx, client.Aggregation{By: c.By, Sum: c.Sum, Max: c.Max}, q))
 	case "patch_where":
-		changed, err := db.PatchWhere(ctx, s, client.Edits{Add: c.Add})
+		changed, err := db.PatchWhere(ctx, s, client.Edits{Add: c.Add, Set: c.Set})
 		return changed.Count, err
 	case "delete_where":
 		changed, err := db.DeleteWhere(ctx, s)

@@ -4,11 +4,11 @@ import copy
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import partial
 from time import monotonic
-from typing import Any
+from typing import Any, cast
 
 from ._arguments import check
 from ._codec import base64, to_json
-from ._commit import NO_BOUND, Range
+from ._commit import NO_BOUND, DeleteRange, Range, RangeResult, commit
 from ._driver import T
 from ._entry import Duration, Entry, decode_entry, whole_seconds
 from ._errors import InvalidRequest, ManyError, PairDBError, decode_error, final_outcome
@@ -75,40 +75,29 @@ async def delete_range(
     idempotent: bool | None = None,
     timeout: Duration | None = None,
 ) -> int:
-    """Delete any number of keys that `keys` lists, each 1,000 within `timeout`, and return their number.
+    """Delete the keys that `keys` lists, and return their number.
 
-    Unlike the step DeleteRange, this is not atomic: keys that are written meanwhile may stay. An error has the `count`
-    of the keys that are certainly gone. To finish the work, call `delete_many(error.rest)`, or repeat the call if
-    `rest` is empty. With a `limit`, the call holds the names of its keys in memory. Zero and empty arguments are
-    refused as in DeleteRange.
+    With a `limit`, the call is the transaction of one DeleteRange, and deletes all of its keys or none. Without one, it
+    deletes any number of keys, each 1,000 within `timeout`, and is not atomic: keys that are written meanwhile may
+    stay. An error has the `count` of the keys that are certainly gone, and repeating the call finishes the work.
+    Zero and empty arguments are refused as in DeleteRange.
     """
     bounds = Range(prefix, start=start, end=end, reverse=reverse, limit=limit)
     bounds._check(deletes=True)
     if not (prefix or start or end):
         raise InvalidRequest("the range to delete has all keys, want a prefix, a start or an end")
+    if limit:
+        done = await commit(session, then=[DeleteRange(bounds)], idempotent=idempotent, timeout=timeout)
+        return cast(RangeResult, done.results[0]).deleted
+
     deleted = 0
-    chosen: list[str] = []
-
-    async def delete(keys: list[str]) -> None:
-        nonlocal deleted
-        for at in range(0, len(keys), _MAX_ITEMS):
-            batch = keys[at : at + _MAX_ITEMS]
-            await delete_many(session, batch, idempotent=idempotent, timeout=timeout)
-            deleted += len(batch)
-
-    listing = list_keys(session, **vars(bounds), timeout=timeout)
     try:
-        if limit:  # It would reach further after each deletion, so all keys are chosen first.
-            chosen = [key async for key in listing]
-            await delete(chosen)
-        else:
-            async for page in _pages(listing):
-                await delete(page)
+        async for page in _pages(list_keys(session, **vars(bounds), timeout=timeout)):
+            await delete_many(session, page, idempotent=idempotent, timeout=timeout)
+            deleted += len(page)
     except PairDBError as error:
-        also_gone = error.results if isinstance(error, ManyError) else {}
-        error.count = deleted + len(also_gone)
+        error.count = deleted + (len(error.results) if isinstance(error, ManyError) else 0)
         error.outcome = "in_doubt" if deleted else error.outcome or "not_applied"
-        error.rest = [key for key in chosen[deleted:] if key not in also_gone]
         raise
     return deleted
 

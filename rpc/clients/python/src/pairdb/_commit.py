@@ -193,7 +193,7 @@ class GetRange:
 
 @dataclass(frozen=True)
 class DeleteRange:
-    """Deletes a range of at most 1,000 keys, which needs a prefix, a start or an end. The result is a RangeResult."""
+    """Deletes a range of at most 2,500 keys, which needs a prefix, a start or an end. The result is a RangeResult."""
 
     _tag = "kind", "KIND_DELETE_RANGE"
     range: Range

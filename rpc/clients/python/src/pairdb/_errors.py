@@ -1,6 +1,6 @@
 """The exceptions. Each reason that an application may want to handle has a class."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, ClassVar, Literal
 
 Outcome = Literal["not_applied", "in_doubt", "applied"]
@@ -28,8 +28,6 @@ class PairDBError(Exception):
     """The key of that step, if it comes from the function of `transact`. With NotUnique, the refused key."""
     count: int = 0
     """How many keys `patch_where`, `delete_where` or `delete_range` has certainly changed."""
-    rest: Sequence[str] = ()
-    """The keys that a failed `delete_range` has chosen by its `limit`, and that may still exist."""
     duplicate: bool = False
     """Whether the error is the stored response of an earlier request with the same idempotency key."""
     temporary: ClassVar[bool] = False
@@ -244,12 +242,12 @@ def error_for(reason: str, message: str) -> PairDBError:
     return error
 
 
-def record_not_kept(key: str, count: int = 1) -> PairDBError:
+def record_not_kept(key: str) -> PairDBError:
     """Return the error of a patch whose `returning` gets no record, because a receipt or a response had no room."""
     error = error_for("RECORD_NOT_KEPT", f"{key!r} is patched, but too large to be returned: get the key")
     error.outcome = "applied"
     error.key = key
-    error.count = count
+    error.count = 1
     return error
 
 

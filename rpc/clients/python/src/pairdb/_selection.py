@@ -31,7 +31,7 @@ class Selection:
         **options: object,
     ) -> None:
         self.session = session
-        self._prefix = prefix
+        self.prefix = prefix
         self._members = [
             member("where", encode_where({} if where is None else where)),
             _members(prefix=prefix, max_visited=min(max_visited or 0, MAX_NUMBER), **options),
@@ -44,7 +44,7 @@ class Selection:
     def request(self, path: str, *encoded: bytes, **fields: object) -> Request:
         """Return a request whose body also has some members that are JSON already, and the fields that are set."""
         members = filter(None, [*self._members, *encoded, _members(**fields)])
-        return Request("POST", path, body=b"{%b}" % b",".join(members), subject=self._prefix)
+        return Request("POST", path, body=b"{%b}" % b",".join(members), subject=self.prefix)
 
     def read(self, request: Request, timeout: Duration | None, long: bool, receive: Receive[T]) -> Awaitable[T]:
         request.wait = _LONG_SECONDS if long and timeout is None else 0

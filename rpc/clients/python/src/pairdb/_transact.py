@@ -89,7 +89,7 @@ class AsyncTransaction:
     async def get_many(self, keys: Iterable[str]) -> dict[str, Entry]:
         """Return the entries of those keys that have a value, as `get` of each would, but with one request.
 
-        Values beyond the 4 MiB of one response are fetched separately. A transaction has at most 1,000 keys.
+        Values beyond the 4 MiB of one response are fetched separately. A transaction has at most 2,500 keys.
         """
         check([("keys", keys)])
         wanted = list(keys)
