@@ -52,7 +52,7 @@ it has its earlier content, unless no other key needs a write. With any
 conflict, the exit code is 1, and only -skip-conflicts writes the tenant's other
 keys. With -subject, those whose transaction has a conflict are marked.
 
-An undo of up to 1,000 keys is one transaction. A larger one closes the tenant
+An undo of up to 2,500 keys is one transaction. A larger one closes the tenant
 until it is done. If it was interrupted, run the command again.
 
 With -json, each key gets a line, which -keys accepts. That of a conflict has

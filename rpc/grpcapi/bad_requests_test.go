@@ -371,7 +371,7 @@ func badRequests() []badRequest {
 			m.Changes = slices.Repeat(m.Changes, 33)
 		},
 		"too many changes": func(m *coordinatorpb.UndoChangesRequest) {
-			for range entry.MaxBatchItems {
+			for range coord.MaxTransactionKeys {
 				m.Changes = append(m.Changes, m.Changes[0])
 			}
 		},

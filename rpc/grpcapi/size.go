@@ -61,7 +61,7 @@ func checkOf(message any) func([]byte) error {
 	case *coordinatorpb.ImportVersionsRequest:
 		return atMost(entry.MaxBatchItems, "versions", 2)
 	case *coordinatorpb.UndoChangesRequest:
-		return atMost(entry.MaxBatchItems, "changes", 3)
+		return atMost(coord.MaxTransactionKeys, "changes", 3)
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ func newTable(runner *scripts.Runner) *command.Table {
 		command.Family{Name: "transactions", Commands: []command.Command{
 			own("multi", 1, command.Immediate, parseMulti),
 			own("exec", 1, command.Immediate, parseExec).
-				Except("A block may name 1,000 keys, and send and store 8 MiB. Beyond that it changes nothing."),
+				Except("A block may name 2,500 keys, and send and store 8 MiB. Beyond that it changes nothing."),
 			own("discard", 1, command.Immediate, parseDiscard),
 			watch.Except("A command that leaves a key as it is may not count as a change. " +
 				"After `WATCH` has failed, `EXEC` fails, too."),

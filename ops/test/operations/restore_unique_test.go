@@ -184,7 +184,7 @@ func TestUnique_UndoRepeatsKeysWhoseValuesItFrees(t *testing.T) {
 			}
 			s.fillBeyondATransaction("bad")
 		})
-		s.expect("counts", s.runUndo(opts).Counts, "map[delete:1002 restore:8]")
+		s.expect("counts", s.runUndo(opts).Counts, "map[delete:2502 restore:8]")
 		s.expectHolders("a", "user/1")
 	})
 }

@@ -41,12 +41,12 @@ func (s *chainSite) runUndo(opts undo.Options) *undo.Result {
 	return result
 }
 
-// fillBeyondATransaction writes 1,002 keys.
+// fillBeyondATransaction writes 2,502 keys.
 func (s *chainSite) fillBeyondATransaction(value string) {
-	for half := range 2 {
+	for third := range 3 {
 		req := &pb.BatchWriteRequest{TenantId: "shop"}
-		for i := range coord.MaxTransactionKeys/2 + 1 {
-			key := fmt.Sprint("pad/", half, "/", i)
+		for i := range coord.MaxTransactionKeys/3 + 1 {
+			key := fmt.Sprint("pad/", third, "/", i)
 			req.Items = append(req.Items, &pb.BatchWriteItem{Key: key, Value: []byte(value)})
 		}
 		_, err := s.conn.BatchWrite(s.Context(), req)
@@ -243,7 +243,7 @@ func TestBackup_LargeUndoKeepsItsTenantClosedUntilItIsDone(t *testing.T) {
 		s.expectShopClosed(true)
 
 		result := s.runUndo(large)
-		s.expect("undone keys", result.Counts[undo.ActionDelete]+result.Counts[undo.ActionNone], "1002")
+		s.expect("undone keys", result.Counts[undo.ActionDelete]+result.Counts[undo.ActionNone], "2502")
 		s.expectShopClosed(false)
 	})
 }

@@ -118,7 +118,7 @@ func TestRejectedTransactionsChangeNothing(t *testing.T) {
 			{[]client.Step{readStep("")}, client.ErrInvalidRequest, "then[1]"},
 			{[]client.Step{writeStep(coord.RecordKey("c1/0"), "x")}, client.ErrInvalidRequest, "then[1]"},
 			{[]client.Step{{Kind: client.StepRead, Key: "k", Delta: 1}}, client.ErrInvalidRequest, "then[1]"},
-			{many, client.ErrInvalidRequest, "at most 1000"},
+			{many, client.ErrInvalidRequest, "at most 2500"},
 			{
 				[]client.Step{writeStep("large", strings.Repeat("v", coord.MaxChangedBytes))},
 				client.ErrInvalidRequest, "8 MiB",

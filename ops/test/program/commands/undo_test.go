@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/internal/backup/archive"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/ops/test/support/must"
@@ -97,10 +98,10 @@ func (s undoSite) killHalfway(args []string) {
 
 func TestUndoOfBadWritesAmongGoodOnes(t *testing.T) {
 	t.Parallel()
-	for rule, bad := range map[string]int{"key": 1000, "tag": 1001, "tenant": 1000} {
+	for rule, bad := range map[string]int{"key": 1000, "tag": coord.MaxTransactionKeys + 1, "tenant": 1001} {
 		t.Run(rule, func(t *testing.T) {
 			s := newUndoSite(t, rule)
-			s.load(100, 1300, "first")
+			s.load(100, bad+300, "first")
 			s.backUp()
 			s.load(500, 600, "second")
 			from := s.backUp()
@@ -114,7 +115,7 @@ func TestUndoOfBadWritesAmongGoodOnes(t *testing.T) {
 			plan := fmt.Sprint(bad-100, " to restore\n      100 to delete\n        0 in conflict\n      200 left alone")
 			s.Expect(0, plan, append(undo, "-plan")...)
 			s.killHalfway(undo)
-			if bad > 1000 {
+			if bad > coord.MaxTransactionKeys {
 				s.Expect(1, "TENANT_CLOSED", "get", "-tenant", "shop", "-timeout", "1s", orderKey(0))
 			} else if !maps.Equal(s.values(), want) {
 				t.Fatal("the undo has reported a key, but not written all")

@@ -85,7 +85,7 @@ func TestBlockBeyondALimitChangesNothing(t *testing.T) {
 		}
 		large := append([][]string{{"SETRANGE", "k", "1048576", "v"}}, slices.Repeat([][]string{{"GET", "k"}}, 64)...)
 		for limit, commands := range map[string][][]string{
-			"at most 1000": many, "at most 67108864 bytes of replies": large,
+			"at most 2500": many, "at most 67108864 bytes of replies": large,
 		} {
 			reply := c.block(commands...)
 			if !strings.Contains(reply, limit) ||

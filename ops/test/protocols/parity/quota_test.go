@@ -330,7 +330,7 @@ func TestMSetAtTheQuotaIsAllOrNothing(t *testing.T) {
 		for _, key := range numbered("k", coord.MaxTransactionKeys+1) {
 			many = append(many, key, v[:50])
 		}
-		r.redis.expectReply(many, "want at most 1000; if it need not be atomic")
+		r.redis.expectReply(many, "want at most 2500; if it need not be atomic")
 		r.redis.expect("DBSIZE -> 2")
 	})
 }

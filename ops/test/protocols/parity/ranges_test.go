@@ -187,7 +187,7 @@ func TestLimitsOfRanges(t *testing.T) {
 
 		s.seed("live/and/with/a/longer/name/", coord.MaxRangeEntries+1, false)
 		s.expectRefusal("'then': [{LIST {'prefix': 'live/'}}]", "", "at most 10000 entries")
-		s.expectRefusal("'then': [{CLEAR {'prefix': 'live/'}}]", "", "at most 1000 changed keys")
+		s.expectRefusal("'then': [{CLEAR {'prefix': 'live/'}}]", "", "at most 2500 changed keys")
 		most := "'then': [{PUT 'k'}, {LIST {'prefix': 'live/', 'limit': 10000}}]"
 		s.expectRefusal(most, "keyed", "at most 524288 bytes of names")
 		response, r := s.send(most, "")

@@ -11,7 +11,7 @@ import (
 )
 
 // divisible is the note in the documentation of the commands that are Task.Divisible, such as MGET.
-const divisible = "Beyond 1,000 keys, or 32 MiB of their values, it runs key by key, and is not atomic."
+const divisible = "Beyond 2,500 keys, or 32 MiB of their values, it runs key by key, and is not atomic."
 
 func stringCommands() []Command {
 	const digests = "There is no `IFDEQ` or `IFDNE`."
@@ -30,7 +30,7 @@ func stringCommands() []Command {
 		oneKey().writes("setex", 4, settingWith("setex", "EX")),
 		oneKey().writes("psetex", 4, settingWith("psetex", "PX")),
 		oneKey().writes("getset", 3, parseGetSet),
-		pairs.writes("mset", -3, parseMSet).Except("It may name 1,000 keys, and store 8 MiB."),
+		pairs.writes("mset", -3, parseMSet).Except("It may name 2,500 keys, and store 8 MiB."),
 		pairs.writes("msetnx", -3, parseMSetNX),
 		Keys{Count: 1, Paired: true}.writes("msetex", -4, parseMSetEX),
 
