@@ -321,7 +321,7 @@ test("relations: the total counts each favourite once", async () => {
 
 test("relations: a deleted article loses its many favourites, and gets no new one", async () => {
   await publish("hello", "other");
-  await db.putMany(Array.from({ length: 1100 }, (_, i) => [`favorite/${i}/hello`, { user: `${i}`, article: "hello" }]));
+  await db.putMany(Array.from({ length: 2600 }, (_, i) => [`favorite/${i}/hello`, { user: `${i}`, article: "hello" }]));
   await setFavorite(db, "ada", "other", true);
   await deleteArticle(db, "hello");
   await assert.rejects(setFavorite(db, "ada", "hello", true), { reason: "CONDITION_NOT_MET" });
