@@ -124,6 +124,9 @@ func (c *Coordinator) Upgrade(ctx context.Context) (coord.Upgrade, error) {
 	return upgrade.Status(ctx, c.Cluster)
 }
 
+// KnownTopology returns the newest topology that this coordinator has seen. Nobody may change it.
+func (c *Coordinator) KnownTopology() *coord.Topology { return &c.Cluster.View().Topology }
+
 // PageSecret returns the cluster's key for page tokens, or "" if this coordinator has seen none.
 func (c *Coordinator) PageSecret() string { return c.Cluster.View().Topology.PageSecret }
 

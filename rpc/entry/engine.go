@@ -42,8 +42,8 @@ type Engine struct {
 	// Follow returns a token if one of a request's keys is contended, and otherwise "". Requests with the same token
 	// are cheapest at one coordinator. Follow never waits.
 	Follow func(tenant string, keys ...string) string
-	// Conflict counts that requests have competed for a key, and Hot reports whether Follow would name that key. Neither
-	// waits, and both may be nil.
+	// Conflict counts that requests have competed for a key, and Hot reports whether Follow would name that key.
+	// Neither waits, and both may be nil.
 	Conflict func(tenant, key string, remote bool)
 	Hot      func(tenant, key string) bool
 	// Topology returns the newest topology that the coordinator knows. It never waits, and may be nil.

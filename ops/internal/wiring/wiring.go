@@ -4,7 +4,6 @@
 package wiring
 
 import (
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
@@ -16,8 +15,7 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 		StartWrite: e.Transactions.StartWrite, Transactions: e.Transactions, Tenants: e.Tenants, Keys: e.Keys,
 		Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, Now: e.Cluster.Clock.Wall,
 		StampTime: e.StampTime, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
-		Conflict: e.HotKeys.Conflict, Hot: e.HotKeys.Hot,
-		Topology:      func() *coord.Topology { return &e.Cluster.View().Topology },
+		Conflict: e.HotKeys.Conflict, Hot: e.HotKeys.Hot, Topology: e.KnownTopology,
 		Records:       e.Cluster.Catalog(),
 		Query:         e.Queries.Query,
 		ReadsTogether: e.ReadsTogether, Indexes: e.Indexes.Known, TermFormat: e.Indexes.Format,

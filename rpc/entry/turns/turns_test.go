@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/pairdb/coordinator/ops/test/support/virtualtime"
 )
 
 var jobs = Name{"shop", "job/"}
@@ -28,7 +30,7 @@ func wantBegun(t *testing.T, begun chan *Turn, want int) {
 }
 
 func TestGroupHasAsManyRequestsAsFitItsRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var ls Lines
 		begun := queue(t.Context(), &ls, 1, 2, 2, 9)
 		wantBegun(t, begun, 1)
@@ -52,7 +54,7 @@ func TestGroupHasAsManyRequestsAsFitItsRoom(t *testing.T) {
 }
 
 func TestSlowGroupStopsHoldingBackTheNext(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var ls Lines
 		begun := queue(t.Context(), &ls, 1, 1, 1)
 		slow := <-begun
@@ -67,7 +69,7 @@ func TestSlowGroupStopsHoldingBackTheNext(t *testing.T) {
 }
 
 func TestRequestThatGivesUpLeavesTheLine(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
 		var ls Lines
 		first := ls.Await(t.Context(), jobs, 1)
 		ctx, cancel := context.WithCancel(t.Context())

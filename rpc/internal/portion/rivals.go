@@ -113,7 +113,7 @@ func (c *change) roomOfTurn(found *candidates) int {
 // attempt.
 func (c *change) withSpares(found *candidates) int {
 	count := min(len(found.Keys), c.limit)
-	room := max(found.bytes(count), roundValueBytes)
+	room := max(found.bytes(count), coord.SharedRoundBytes)
 	for ; count < len(found.Keys) && found.Metadata[count].Size <= room; count++ {
 		room -= found.Metadata[count].Size
 	}

@@ -20,8 +20,6 @@ const (
 	// The byte rate counts a value so many times, in a round and with locks.
 	timesInRound   = 2
 	timesWithLocks = 5
-	// roundValueBytes is the size of the largest value that a round takes.
-	roundValueBytes = 256 << 10
 )
 
 // isTooLarge reports whether a transaction has failed without effect, and would succeed with fewer keys.
@@ -133,7 +131,8 @@ func (c *change) sizeOfPortion(found *candidates) int {
 		values += size
 		room -= recordBytes + len(key) + size
 
-		inRound = inRound && stored.Expires == 0 && size <= roundValueBytes && !c.gate.HasUniqueIndex(req.TenantId, key)
+		needsLocks := stored.Expires != 0 || size > coord.MaxRoundValueBytes || c.gate.HasUniqueIndex(req.TenantId, key)
+		inRound = inRound && !needsLocks
 		charged := timesWithLocks * values
 		if inRound {
 			charged = timesInRound * values

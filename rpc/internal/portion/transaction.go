@@ -18,6 +18,7 @@ func (c *change) transact(ctx context.Context, t *entry.Transaction) (*pb.Change
 	req := c.request
 	t.Tenant = req.TenantId
 	t.Within = &req.Prefix
+	t.OnlyDeletes = req.Delete
 	t.Bytes = len(req.Where) + len(req.Patch)
 	t.IdempotencyKey = c.from.receiptName(req.IdempotencyKey)
 	t.Stamp = c.stamp()

@@ -17,7 +17,7 @@ func withoutRecovery() []string {
 		cluster.Nodes txn.Drain
 		entry.UntilDrain grpcapi.admit grpcapi.interceptStream http.hurry leasewait.Keep limit.freeSlots redis.Serve
 		redis.Stop storage.Stop stream.Stop txn.contest txn.whileAlive watch.begin watch.Found watch.run
-		watch.take console.serveChanges cluster.confirm`,
+		watch.take console.serveChanges cluster.confirm turns.advance`,
 		// The goroutine only removes a key from a set.
 		`kv.end txn.noteShared`,
 		// The work is maintenance, for which no request waits.
