@@ -34,6 +34,8 @@ type line struct {
 	current *group
 	waiting []*Turn
 	room    int // room is how many keys the members of a group may take together. The first may take any number.
+	// stalled is set if the last group was overdue. Those who wait are then slow for another cause than their number.
+	stalled bool
 }
 
 // group is the turns that have begun together.
@@ -49,11 +51,11 @@ type Turn struct {
 	line  *line
 	keys  int
 	begun chan struct{}
-	group *group // group is nil until begun is closed.
+	group *group // group is nil while the request waits.
 }
 
-// Await waits for the turn of a request that takes a number of keys. The result is nil if ctx ends first. Otherwise
-// the caller must call End.
+// Await waits for the turn of a request that takes a number of keys. The result is nil if ctx ends first, and the
+// line is too long. Otherwise the caller must call End.
 func (ls *Lines) Await(ctx context.Context, name Name, keys int) *Turn {
 	t := &Turn{lines: ls, keys: keys, begun: make(chan struct{})}
 	ls.join(name, t)
@@ -69,7 +71,13 @@ func (ls *Lines) Await(ctx context.Context, name Name, keys int) *Turn {
 		return t // Its group has begun meanwhile, and counts on its End.
 	}
 	t.line.waiting = slices.DeleteFunc(t.line.waiting, func(other *Turn) bool { return other == t })
-	return nil
+	if !t.line.stalled {
+		return nil
+	}
+
+	// The request goes on alone, so that its client learns the true cause of the delay.
+	t.group = &group{keys: t.keys, running: 1}
+	return t
 }
 
 func (ls *Lines) join(name Name, t *Turn) {
@@ -116,6 +124,7 @@ func (ls *Lines) advance(l *line) {
 		ls.mu.Lock()
 		defer ls.mu.Unlock()
 		if l.current == g {
+			l.stalled = true
 			ls.advance(l)
 		}
 	})
@@ -132,6 +141,7 @@ func (t *Turn) End(room int) {
 	t.group.running--
 	if t.group.running == 0 && t.line.current == t.group {
 		t.group.overdue.Stop()
+		t.line.stalled = false
 		t.lines.advance(t.line)
 	}
 }

@@ -68,6 +68,20 @@ func TestSlowGroupStopsHoldingBackTheNext(t *testing.T) {
 	})
 }
 
+func TestRequestBehindSlowGroupsGoesOnAlone(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		var ls Lines
+		ctx, cancel := context.WithTimeout(t.Context(), maxHold*3/2)
+		defer cancel()
+		begun := queue(ctx, &ls, 1, 1, 1)
+		<-ctx.Done()
+		wantBegun(t, begun, 3)
+		for range 3 {
+			(<-begun).End(1)
+		}
+	})
+}
+
 func TestRequestThatGivesUpLeavesTheLine(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		var ls Lines
