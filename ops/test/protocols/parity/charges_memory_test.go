@@ -174,7 +174,8 @@ func checkMemoryOfEachCall(t *testing.T, data unfriendlyData) {
 
 	c.forEachCall(data, func(row chargedCall) {
 		most := int64(2 << 20)
-		if strings.HasSuffix(row.form, "a range") || strings.HasSuffix(row.form, "many keys") {
+		hasManyKeys := strings.HasSuffix(row.form, "many keys") || row.method == "ChangeWhere"
+		if hasManyKeys || strings.HasSuffix(row.form, "a range") {
 			most *= 2 // A transaction reserves values on arrival, and asks for this much at once.
 		}
 		mostHeap := int64(4 << 20)

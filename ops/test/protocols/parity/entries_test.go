@@ -45,17 +45,19 @@ func (s *site) putIfPresent(key, value string) error {
 func TestEntriesCountForTheByteRate(t *testing.T) {
 	withTags(t, func(s *scale, entries int64) {
 		c := connectRedis(s.site, "").(*redisClient)
-		tooManyForARound := strings.Join(numbered("m", 2*coord.MaxRoundKeys), " ")
-		expand := strings.NewReplacer("DOC", tagged, "MANY", tooManyForARound)
+		c.expect("SET expiring 1 EX 1000 -> OK")
+		const setAndGet = "redis.call('set',KEYS[1],ARGV[1]);redis.call('get',KEYS[2])"
+		expand := strings.NewReplacer("DOC", tagged, "BOTH", setAndGet)
 		for command, want := range map[string]int64{
 			"SET d/k DOC": 1, "SET d/k DOC XX": 1, "SET d/k DOC KEEPTTL": 1, "MSET d/a DOC d/b DOC": 2,
 			"EXPIRE d/k 500": 1, "PERSIST d/k": 1, "GETEX d/k EX 500": 1, "SETRANGE d/k 10 x": 1,
 			"COPY p/k d/c": 1, "EVAL redis.call('expire',KEYS[1],500) 1 d/k": 1,
 			"MSETNX d/x DOC y 1": 1, "GET d/k": 0, "DEL d/k": 0, "SET p/k DOC": 0,
 
-			"RENAME d/k d/r":      2, // The TTL needs locks. The lock of d/k writes its entries, and so does d/r.
-			"MSETNX d/l DOC MANY": 1,
-			"MSETNX d/k 1 MANY":   2, // The lock and the unlock each write the entries of the unchanged value.
+			"RENAME d/k d/r":   2, // The TTL needs locks. The lock of d/k writes its entries, and so does d/r.
+			"MSETNX d/k 1 m 1": 2, // The lock and the unlock each write the entries of the unchanged value.
+
+			"EVAL BOTH 2 d/l expiring DOC": 1,
 		} {
 			c.expect("SET d/k " + tagged + " EX 1000 -> OK")
 			words := strings.Fields(expand.Replace(command))

@@ -179,7 +179,7 @@ func TestListingReadsNoMoreLargeValuesAtOnceThanFit(t *testing.T) {
 }
 
 func TestQueryWaitsForLargeTransactionsInsteadOfReadingTheirKeys(t *testing.T) {
-	for _, keysEach := range []int{coord.MaxRoundKeys + 1, coord.MaxTransactionKeys} {
+	for _, keysEach := range []int{103, coord.MaxTransactionKeys} {
 		t.Run(fmt.Sprint(keysEach), func(t *testing.T) {
 			if keysEach == coord.MaxTransactionKeys {
 				tier.Long(t)
@@ -195,6 +195,7 @@ func TestQueryWaitsForLargeTransactionsInsteadOfReadingTheirKeys(t *testing.T) {
 						time.Sleep(100 * time.Millisecond)
 						return cluster.Values{prefix + "1": `{"a":1}`}
 					})
+					req.TakesLocks = true
 					running.Go(func() {
 						must.Value(s.Engine().Transactions.Transact(s.Context(), coord.Free{}, req))(s.t)
 					})

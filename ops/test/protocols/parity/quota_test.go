@@ -360,9 +360,12 @@ func TestLocksLeaveFewTombstones(t *testing.T) {
 		for round := range 10 {
 			key := fmt.Sprint("k", round)
 			steps := []*pb.Step{{Kind: pb.Step_KIND_INCREMENT, Key: key, Delta: 1}}
-			for i := range coord.MaxRoundKeys { // Fewer keys would need no locks.
-				steps = append(steps, deletion(longName(coord.MaxRoundKeys*round+i)))
+			const keys = 100
+			for i := range keys {
+				steps = append(steps, deletion(longName(keys*round+i)))
 			}
+			// Without a range, the transaction would need no locks.
+			steps = append(steps, &pb.Step{Kind: pb.Step_KIND_READ_RANGE, Range: &pb.KeyRange{Prefix: "none/"}})
 			r.want("a transaction", r.transact(key, steps...), "")
 			r.want("a retry", r.transact(key, steps...), "")
 			r.redis.expect("GET " + key + " -> 1")
