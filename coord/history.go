@@ -159,8 +159,8 @@ type ChangeID struct {
 	Part      uint32 // Part tells apart changes that were proposed together under one ballot.
 }
 
-// NoChange returns what a client gets as the version of a write that has stored none, such as the deletion of a key that
-// was never written. It matches no key. The zero ChangeID would make the next conditional write unconditional.
+// NoChange returns what a client gets as the version of a write that has none, such as the deletion of a key that was
+// never written. It matches no key. The zero ChangeID would make the next conditional write unconditional.
 func NoChange() ChangeID { return ChangeID{Timestamp: 1, Part: 1} }
 
 // Change returns the id of the last change of the key's value that the version contains.

@@ -31,7 +31,7 @@ type link struct {
 	opts   *Options
 	clock  *nodeClock
 	limits linkLimits
-	// onLargeValue repeats a read or a prepare on the stream for large values, if its response is too large for this one.
+	// onLargeValue repeats a read or a prepare whose response is too large on the stream for large values.
 	onLargeValue func(*coord.Call)
 
 	cancel context.CancelFunc

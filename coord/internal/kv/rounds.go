@@ -34,7 +34,8 @@ func (x *Executor) RunRound(
 		ballot := o.multiKey.Ballot()
 		o.mu.Unlock()
 		for i := range keys {
-			meterOf(keys[i].Key).Spend(coord.Work{Bytes: len(found[i].Value)})
+			// A value that is only replaced counts too, because the nodes may have to remove its index entries.
+			meterOf(keys[i].Key).Spend(coord.Work{Bytes: found[i].Len()})
 		}
 		changes, addsData := decide(found, now, ballot)
 		if proposed := o.conclude(changes, addsData); proposed {

@@ -27,8 +27,8 @@ type version struct {
 // outcome is what a run of a write's function has decided. A receipt keeps the version, the content and the response.
 type outcome struct {
 	version
-	// content is 0 unless only the unlock chooses the version (see findVersion). It then is the contentOf what the write
-	// stores, and version is the one that the write replaces.
+	// content is 0 unless only the unlock chooses the version (see findVersion). It then is the contentOf what the
+	// write stores, and version is the one that the write replaces.
 	content   uint64
 	response  any
 	unchanged bool // unchanged is as in coord.UpdateResult.

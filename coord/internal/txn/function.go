@@ -365,7 +365,7 @@ func (d *decision) call(o *outcome) (map[string]coord.Mutation, any, error) {
 // place is coord.ReadView.Place for the next member.
 func (d *decision) place() int { return len(d.outcomes) + len(d.rehearsal.outcomes) }
 
-// ballotOf returns the ballot after which the change of a writable key is named. With locks, that is no ballot of Paxos.
+// ballotOf returns the ballot after which the change of a writable key is named. With locks, no round has it.
 // Its timestamp lies between those of the key's lock and its unlock, and its writer belongs to this attempt alone.
 func (b *batch) ballotOf(k *key) coord.Ballot {
 	r := b.attempt.record

@@ -46,6 +46,9 @@ func (c *change) exceededLimit(found *candidates) error {
 		return tooLarge("the matching values have more than %d MiB", coord.MaxCollectedBytes>>20)
 	case c.request.Returning && c.request.Delete && found.bytes(count) > c.roomForRecords():
 		return c.errNoRoom()
+	case c.repeatable && found.bytes(count) > coord.MaxRoundBytes:
+		// Locks would write each value twice, and could miss the timeout in each repetition of the call.
+		return tooLarge("the matching values have more than %d MiB", coord.MaxRoundBytes>>20)
 	case c.repeatable && c.budget.Bytes > 0 && c.probablyTooLarge(found, count):
 		// The loan for a failed attempt could keep the first portion out, and again in each repetition of the call.
 		return tooLarge("the patched values have more than %d MiB", coord.MaxChangedBytes>>20)
