@@ -22,7 +22,7 @@ func newMultiKeyPromises() *MultiKeyPromises {
 }
 
 func numberedKey(number int) coord.Position {
-	return coord.Position{Keyspace: "t", Key: strconv.Itoa(number)}
+	return coord.Position{Keyspace: strconv.Itoa(number / maxKeyspaceKeys), Key: strconv.Itoa(number)}
 }
 
 // prepareKey prepares a round that has only one key. Its promise is overdue at once.

@@ -110,6 +110,7 @@ func samples() []sample {
 		sampleOf(func(_ *coord.DescribeRequest, d *coord.NodeDescription) { d.Zone = "" }), // The server has its own.
 		sampleOf(func(_ *coord.PromisesRequest, p *coord.OpenPromises) {
 			p.Overdue[0].Keys[0].Version = coord.Version{}
+			p.Overdue[0].Keys[0].HeadOnly = false
 		}),
 		sampleOf(func(r *coord.ChangesRequest, _ *coord.ChangesPage) { r.Wait = 0 }),
 		sampleOf[coord.ChangesRequest](), sampleOf[coord.EndClaimsRequest](), sampleOf[coord.JournalRequest](),

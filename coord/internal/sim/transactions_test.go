@@ -22,7 +22,7 @@ func TestTransactions(t *testing.T) {
 	}
 	t.Log(chunk)
 	if chunk.seeds >= 40 {
-		chunk.figures.rounds.checkAllOccurred(t)
+		chunk.figures.rounds.checkAllOccurred(t, roundFetched) // That is rare outside TestLargeValues.
 	}
 }
 
@@ -33,6 +33,9 @@ func TestLargeValues(t *testing.T) {
 		t.Error(f.report("largeValues"))
 	}
 	t.Log(chunk)
+	if chunk.seeds >= 20 && chunk.figures.rounds[roundFetched] == 0 {
+		t.Error("no recovery has fetched a value")
+	}
 }
 
 // largeValues strands transactions beside large values, many of which reach only a minority.
@@ -141,10 +144,10 @@ func (c *roundCounts) String() string {
 	return strings.Join(words, " ")
 }
 
-func (c *roundCounts) checkAllOccurred(t *testing.T) {
+func (c *roundCounts) checkAllOccurred(t *testing.T, except ...roundEvent) {
 	t.Helper()
 	for e := range roundEvents {
-		if c[e] == 0 {
+		if c[e] == 0 && !slices.Contains(except, e) {
 			t.Errorf("no run had a multi-key round with the event %q", e)
 		}
 	}

@@ -29,10 +29,11 @@ type outcome struct {
 	version
 	// content is 0 unless only the unlock chooses the version (see findVersion). It then is the contentOf what the
 	// write stores, and version is the one that the write replaces.
-	content   uint64
-	response  any
-	unchanged bool // unchanged is as in coord.UpdateResult.
-	duplicate bool // duplicate is set if another attempt has stored the named version.
+	content    uint64
+	response   any
+	unchanged  bool // unchanged is as in coord.UpdateResult.
+	duplicate  bool // duplicate is set if another attempt has stored the named version.
+	freesLater bool // freesLater is set if the write makes room only at its unlock.
 }
 
 var errCorrupt = fmt.Errorf("decode the version of a write: %w", coord.ErrCorrupt)

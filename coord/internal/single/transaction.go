@@ -104,9 +104,13 @@ func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 		return result, coord.Failed(coord.NotApplied, coord.ErrUndone)
 	}
 
-	if o.content != 0 {
-		// The write has succeeded, so its version may take only half of the remaining time.
-		o.version = x.findVersion(ctx, w, o, time.Now().Add(time.Until(deadline)/2))
+	// The write has succeeded, so the wait for its unlock may take only half of the remaining time.
+	patience := time.Now().Add(time.Until(deadline) / 2)
+	switch {
+	case o.content != 0:
+		o.version = x.findVersion(ctx, w, o, patience)
+	case o.freesLater:
+		x.awaitUnlock(ctx, w, patience)
 	}
 	result = resultOf(o, tenant)
 	result.Duplicate = result.Duplicate || done.Duplicate
@@ -114,6 +118,13 @@ func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 		return x.reachAll(ctx, w, result)
 	}
 	return result, nil
+}
+
+// awaitUnlock waits until a committed write is in its key, so that the client's next write finds the room that this
+// one has made in the quota.
+func (x *Writer) awaitUnlock(ctx context.Context, w *Write, deadline time.Time) {
+	req := coord.UpdateRequest{Tenant: w.Tenant, Key: w.Key, IgnoresFreeze: true, Deadline: deadline, Update: keep}
+	_, _ = x.PlainUpdate(ctx, w.Meter, req) // The unlock does not depend on it.
 }
 
 // resultOf returns the result of a write whose transaction has succeeded.
@@ -238,6 +249,7 @@ func (w *Write) run(
 		// A later write may share the commit. With the same version, this client could replace that write unseen.
 		change.Part = uint32(view.Place + 1)
 		o.change, o.clock = found.Next(view.Ballot(w.Key), change.Part)
+		o.freesLater = !view.InRound && (change.Kind == coord.MutationDelete || len(change.Value) < found.Len())
 	}
 	return map[string]coord.Mutation{w.Key: change}, o, nil
 }

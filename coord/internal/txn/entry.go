@@ -18,7 +18,7 @@ import (
 //	size of the key | key | kind + 16 * type | expiry | size of the value | value
 //
 // From coord.ClusterVersion9 on, a commit has stateNamed. Its changes then have what is needed for their
-// coord.Mutation.Name. The timestamp is 0 for an internal key, whose change has no name:
+// coord.Mutation.Name. The timestamp is 0 for a guard, whose change has no name:
 //
 //	size of the coordinator's id | id | (change | timestamp | part) for each key
 //

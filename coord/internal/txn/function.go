@@ -415,7 +415,8 @@ func (d *decision) add(o outcome, version coord.ChangeID) {
 
 	for name, change := range o.changes {
 		k := d.b.key(name)
-		if d.b.attempt.named && !coord.IsInternalKey(name) {
+		if d.b.attempt.named && !coord.IsGuardKey(name) {
+			// A receipt is named too. An undo recognizes it by having the time of its keys.
 			change.Name = d.b.ballotOf(k)
 			change.Part = uint32(d.place() + 1)
 		}

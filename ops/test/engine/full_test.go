@@ -127,7 +127,9 @@ var fullDiskScenarios = []scenario{
 		deletion.OnlyDeletes = true
 		w.a.mustTransact(deletion)
 		conditional := stampedAppend("z")
-		conditional.Update = setting("z", coord.Mutation{Kind: coord.MutationDelete}).Update
+		conditional.Update = func(coord.State, time.Time) (coord.Mutation, any) {
+			return coord.Mutation{Kind: coord.MutationDelete}, ""
+		}
 		conditional.OnlyDeletes = true
 		w.Must(w.a.update(conditional))
 		w.expectValues(values{"x": "", "y": "", "z": ""})

@@ -10,9 +10,8 @@ import (
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
-// receiptDelay is how much later than its keys the receipt of a transaction may get its version. With locks, the keys
-// have the time of their locks, and the commit may follow after the default write timeout.
-const receiptDelay = 6 * time.Second
+// receiptDelay is how much later than its keys the receipt of a transaction may get its version.
+const receiptDelay = time.Second
 
 // mayBeOutside reports whether the undo of a key, from its version in the second backup to that in the first, may take
 // back a write from before Start or after End.

@@ -23,16 +23,17 @@ func TestEachVersionIsChargedOnce(t *testing.T) {
 	t.Parallel()
 	withScale(t, 1<<40, func(s *scale) {
 		c := connectRedis(s.site, "").(*redisClient)
+		c.expect("SET expiring 1 EX 1000 -> OK")
 		for command, values := range map[string]int64{
 			"SET k VALUE": 1, "GET k": 1, "MGET k k": 2, "SET absent VALUE XX": 1, "SETNX k 1": 1,
 			"SET k VALUE XX": 2, "APPEND k 1": 2, "EXPIRE k 10": 2,
-			"MSETNX x VALUE y 1": 1, "MSETNX k 1 z 1": 1, // Two keys fit into one round, and three need locks.
-			"MSETNX a VALUE b 1 d 1": 3, // The record and the key get the value, and the record is fetched again.
-			"MSETNX k 1 c 1 e 1":     4, // The lock and the unlock each fetch and write the value.
+			"MSETNX x VALUE y 1": 1, "MSETNX k 1 z 1": 1, // These fit into one round, and the next two need locks.
+			"MSETNX a VALUEVALUEVALUE b 1": 3 * 3, // The record and the key get the value, and the record is fetched.
+			"MSETNX k 1 expiring 1":        1 + 4, // After the round, the lock and the unlock each fetch and write it.
 		} {
 			s.store(coord.TypeString, []byte(largeText), "k")
 			c.expect("PERSIST k -> 1") // With a TTL, two keys would need locks.
-			got := s.weigh(func() { c.do(strings.Fields(strings.Replace(command, "VALUE", largeText, 1))...) })
+			got := s.weigh(func() { c.do(strings.Fields(strings.ReplaceAll(command, "VALUE", largeText))...) })
 			if more := got.charged - values*largeBytes; more < 0 || more > 1<<10 {
 				t.Errorf("%s: %+v, want a charge of %d values", command, got, values)
 			}
@@ -84,7 +85,8 @@ func TestConcurrentRequestsStayNearTheByteRate(t *testing.T) {
 		c := connectRedis(s.site, "").(*redisClient)
 		s.gate.Limiter().Forget()
 		got := s.weigh(func() {
-			c.expectReply(append([]string{"EXISTS"}, slices.Repeat(keys, 32)...), "RATE_LIMIT_EXCEEDED")
+			beyondATransaction := slices.Repeat(keys, coord.MaxTransactionKeys/len(keys)+1)
+			c.expectReply(append([]string{"EXISTS"}, beyondATransaction...), "RATE_LIMIT_EXCEEDED")
 		})
 		if got.charged > coord.MaxCollectedBytes+(slots+1)*largeBytes {
 			t.Errorf("one request with many keys: %+v", got)
