@@ -7,7 +7,7 @@ left out. A ratio to a build has the range in which the true one lies nine times
 
   servers, client  our microseconds for one item: a key, a kB or a call, as the row has it
   postgres         our servers and client over those of Postgres; and then only the servers
-  machines         three times our busiest process over Postgres
+  machines         our busiest process times the number of our processes, over Postgres
   latency          the time of our calls over that of Postgres
   old              our servers and client over those of the old build; and then only the servers
   control          the same for a second copy of the old build, so its distance from 1 is noise
@@ -65,6 +65,8 @@ def parse() -> argparse.Namespace:
     add("-program", type=Path, help="the coordinator to measure; default: build this source")
     add("-against", type=Path, metavar="CHECKOUT", help="an older checkout, which is measured with its own clients")
     add("-old-program", type=Path, help="the coordinator of that checkout; default: build it")
+    add("-machines", type=int, choices=(3, 6), default=3, help="our processes; six form two groups; default: 3")
+    add("-spread", action="store_true", help="give our tenants no partitions, so their keys spread over the groups")
     add("-standbys", action="store_true", help="give Postgres two standbys, and wait for one; their CPU is left out")
     add("-profile", type=Path, metavar="DIR", help="also repeat each line for 5 s, and store our servers' profiles")
     return parser.parse_args()
@@ -84,7 +86,7 @@ def beside_build(ours: list[Cost], theirs: list[Cost] | None) -> str:
     return f"{median(each):.2f} ({within}) {servers:.2f}"
 
 
-def summary(costs: dict[str, list[Cost]]) -> list[object]:
+def summary(costs: dict[str, list[Cost]], machines: int) -> list[object]:
     """Return the columns from the number of rounds on."""
     ours, postgres = costs["new"], costs["postgres"]
     return [
@@ -92,7 +94,7 @@ def summary(costs: dict[str, list[Cost]]) -> list[object]:
         f"{median(1e6 * cost.servers() for cost in ours):.2f}",
         f"{median(1e6 * cost.client for cost in ours):.2f}",
         f"{median(ratios(ours, postgres, Cost.total)):.1f} {median(ratios(ours, postgres, Cost.servers)):5.1f}",
-        f"{3 * median(ratios(ours, postgres, lambda cost: max(cost.processes))):.1f}",
+        f"{machines * median(ratios(ours, postgres, lambda cost: max(cost.processes))):.1f}",
         f"{median(ratios(ours, postgres, lambda cost: cost.seconds)):.1f}",
         beside_build(ours, costs.get("old")),
         beside_build(costs.get("control", []), costs.get("old")),
@@ -131,7 +133,7 @@ def compare(
 def profile(path: Path, build: Build, data: Data, row: Row, interface: str, size: int) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     with ThreadPoolExecutor() as pool:
-        fetches = [pool.submit(build.profile, i, Path(f"{path}.{i}.pprof")) for i in range(3)]
+        fetches = [pool.submit(build.profile, i, Path(f"{path}.{i}.pprof")) for i in range(len(build.ops))]
         while not all(fetch.done() for fetch in fetches):
             build.measure(interface, row.make(data, size))
         for fetch in fetches:
@@ -144,10 +146,11 @@ def run(options: argparse.Namespace, stack: ExitStack) -> int:
     checkout = Checkout(Path(__file__).parents[4], options.program, folder / "new", options.interfaces)
     old = options.against and Checkout(options.against, options.old_program, folder / "old", options.interfaces)
     site = Site(stack, folder, checkout.program)
-    new = Build("new", site, checkout)
+    shape = options.machines, options.spread
+    new = Build("new", site, checkout, *shape)
     systems: list[System] = [new, Postgres(site, checkout, options.standbys)]
     if old:
-        systems += [Build("old", site, old), Build("control", site, old)]
+        systems += [Build("old", site, old, *shape), Build("control", site, old, *shape)]
     data = {system: Data(system, options.seed, options.keys) for system in systems}
 
     print(f"seed {options.seed}")
@@ -159,7 +162,8 @@ def run(options: argparse.Namespace, stack: ExitStack) -> int:
         for interface in (i for i in options.interfaces if i in row.interfaces):
             for size in (options.sizes or row.sizes) if row.sizes else options.workers:
                 try:
-                    line = COLUMNS.format(name, interface, size, *summary(compare(options, data, row, interface, size)))
+                    costs = compare(options, data, row, interface, size)
+                    line = COLUMNS.format(name, interface, size, *summary(costs, options.machines))
                     if options.profile:
                         profile(options.profile / f"{name}-{interface}-{size}", new, data[new], row, interface, size)
                 except Failure as failure:

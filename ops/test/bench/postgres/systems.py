@@ -259,8 +259,9 @@ def calibrate(every: list[System]) -> None:
 
 
 class Build(System):
-    def __init__(self, name: str, site: Site, checkout: Checkout) -> None:
-        grpc, http, storage, self.ops = ([f"127.0.0.1:{site.port()}" for _ in range(3)] for _ in range(4))
+    def __init__(self, name: str, site: Site, checkout: Checkout, machines: int = 3, spread: bool = False) -> None:
+        self.spread = spread
+        grpc, http, storage, self.ops = ([f"127.0.0.1:{site.port()}" for _ in range(machines)] for _ in range(4))
         super().__init__(name, site, checkout, {
             "COORDINATOR_ADDR": ",".join(grpc), "COORDINATOR_HTTP_ADDR": ",".join(http),
             "COORDINATOR_CA": str(site.pem / "ca.pem"), "COORDINATOR_TOKEN": site.token,
@@ -271,7 +272,7 @@ class Build(System):
 
         self.pids = []
         nodes = "\n".join(f'storage_node "s{i}" {{ address = "{address}" }}' for i, address in enumerate(storage))
-        for i in range(3):
+        for i in range(machines):
             config = self.folder / f"{i}.hcl"
             config.write_text((HERE / "machine.hcl.in").read_text().format(
                 data=self.folder / str(i), nodes=nodes, metadata=f"{metadata}/{name}", pem=site.pem,
@@ -292,7 +293,7 @@ class Build(System):
         return [*map(clock, self.pids), family_clock(self.site.metadata)]
 
     def create(self, tenant: str) -> None:
-        self.run("tenant", "create", tenant, "-partition-by", "tenant")
+        self.run("tenant", "create", tenant, *([] if self.spread else ["-partition-by", "tenant"]))
 
     def store(self, tenant: str, documents: Documents) -> None:
         self.http.begin(tenant)
