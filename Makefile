@@ -132,8 +132,8 @@ redis-suite: build ## Redis's own tests on the Redis port, after the same instal
 	cd ops/test/clients/thirdparty && $(PROGRAM) $(TEST) -tags soak -count=1 -v -timeout 30m -run TestRedisSuite
 
 sim: ## the simulator; SEED=n replays one seed, RUNS=n sets the number of runs (in 500s); can be resumed
-	$(TEST) $(SIM) -run 'TestSimulation$$|TestLocks|TestStampedPuts' -v -timeout 0 \
-		$(if $(SEED),-sim.seed=$(SEED),-sim.runs=$(or $(RUNS),100000) -sim.results=$(CURDIR)/sim-results.tsv)
+	$(TEST) $(SIM) -run 'TestSimulation$$|TestLocks|TestStampedPuts|TestLargeValues|TestGatherings' \
+		-v -timeout 0 $(if $(SEED),-sim.seed=$(SEED),-sim.runs=$(or $(RUNS),100000) -sim.results=$(CURDIR)/sim-results.tsv)
 
 cluster: ## the real engine in virtual time with random faults; RUNS=n runs, from SEED=n on; WIDE=1 for 7 to 9 nodes
 	$(TEST) $(CLUSTER) -count=1 -timeout 0 -run TestRandomFaults $(if $(WIDE),-v -cluster.only-wide) \

@@ -67,13 +67,14 @@ type Node struct {
 	recent        *recentRows
 
 	// The calls in progress, and what they leave behind in memory.
-	calls     pendingCalls
-	tasks     tasks
-	section   *criticalSection // section belongs to the committer while that runs, except for its statistics.
-	committer *committer
-	readers   *readerPool
-	snapshots snapshot.Table
-	claims    claims.Table
+	calls       pendingCalls
+	scatterings sync.Pool // scatterings holds *scattering values.
+	tasks       tasks
+	section     *criticalSection // section belongs to the committer while that runs, except for its statistics.
+	committer   *committer
+	readers     *readerPool
+	snapshots   snapshot.Table
+	claims      claims.Table
 
 	// The background work (see listJobs).
 	jobs        *jobs.Set
@@ -261,7 +262,11 @@ func (n *Node) Do(call *coord.Call) {
 		call.Finish(err)
 		return
 	}
+	n.dispatch(call)
+}
 
+// dispatch serves a call at once, or passes it to the queue for its kind.
+func (n *Node) dispatch(call *coord.Call) {
 	switch call.Kind {
 	case coord.CallApply, coord.CallDrop, coord.CallPrepare:
 		// A write for which the disk is certainly too full takes no room in the queue.
@@ -277,6 +282,9 @@ func (n *Node) Do(call *coord.Call) {
 
 	case coord.CallPrepareKeys, coord.CallAcceptKeys, coord.CallReleaseKeys:
 		n.calls.writes.submit(call) // A release takes the queue too, so that it does not overtake its accept.
+
+	case coord.CallHeadKeys, coord.CallApplyKeys:
+		n.scatter(call)
 
 	case coord.CallRelease:
 		// Giving up a ballot changes only memory, so it need not wait for the committer.

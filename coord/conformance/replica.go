@@ -81,7 +81,8 @@ func Replica(t *testing.T, suite ReplicaSuite) {
 	} {
 		t.Run(c.name, func(t *testing.T) { suite.run(t, c.run) })
 	}
-	others := slices.Concat(topologyCases, promiseCases, multiKeyCases, changesCases, snapshotCases, nameCases)
+	others := slices.Concat(
+		topologyCases, promiseCases, multiKeyCases, gatheredCases, changesCases, snapshotCases, nameCases)
 	for _, c := range others {
 		t.Run(c.name, func(t *testing.T) { suite.run(t, c.run) })
 	}

@@ -305,7 +305,7 @@ func (m *admittedTransaction) execute(req *coord.TransactionRequest) (coord.Tran
 	if m.hasQuota {
 		// The lock of an absent key may leave a tombstone. Without room for those, only changed keys are locked.
 		reserved := m.reserveLocks()
-		req.LockLate = !reserved
+		req.LockLate = req.LockLate || !reserved
 		req.HeadSuffices = nil // The quota counts the index entries of the old values.
 	}
 	if m.Bytes > coord.MaxChangedBytes {

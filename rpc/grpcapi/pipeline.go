@@ -164,10 +164,12 @@ func (p *pipeline) receive() error {
 			return nil
 		}
 		rejected := p.service.gate.Traffic.Enter(len(message.Operations))
-		for _, op := range message.Operations {
+		last := entry.LastToGather(message.Operations, isPlainWrite)
+		for i, op := range message.Operations {
 			o := p.service.pipelined.Get().(*pipelined)
 			o.pipeline = p
 			o.id = op.Id
+			o.more = i < last && op.TenantId == message.Operations[last].TenantId
 			o.expected = expectedBytes(op, mean)
 			o.Caller = p.caller
 			o.Source = o
@@ -181,6 +183,12 @@ func (p *pipeline) receive() error {
 		message.ResetVT()
 		in.Free()
 	}
+}
+
+func isPlainWrite(op *coordinatorpb.PipelineOperation) bool {
+	writes := op.Kind == coordinatorpb.PipelineOperation_KIND_WRITE ||
+		op.Kind == coordinatorpb.PipelineOperation_KIND_DELETE
+	return writes && op.Condition == nil
 }
 
 // expectedBytes estimates the memory of an operation. A read is assumed to find a value of mean bytes.
@@ -243,6 +251,7 @@ type pipelined struct {
 	pipeline *pipeline
 	id       uint64 // id is the number that the client gave the operation.
 	expected int    // expected is the operation's estimated memory in bytes, which counts against the stream's limit.
+	more     bool   // more is as in coord.WriteRequest.
 	traced   bool   // traced is set if the operation records a trace for the client.
 
 	// The following fields are for a listing.
@@ -272,6 +281,7 @@ func (o *pipelined) start(op *coordinatorpb.PipelineOperation, in *codec.Inbound
 
 	r := copyRequest(op, in)
 	r.Trace = o.beginTrace(op)
+	r.More = o.more
 	switch op.Kind {
 	case coordinatorpb.PipelineOperation_KIND_READ:
 		o.Method = entry.ReadKey

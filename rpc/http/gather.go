@@ -106,8 +106,9 @@ func (g *gathering) run(ctx context.Context) error {
 	g.ended = make(chan *gathered, len(calls))
 	request := entry.CallOf(ctx)
 	now := time.Now()
+	last := entry.LastToGather(calls, (*gatheredCall).isPlainWrite)
 	for i, c := range calls {
-		o := &gathered{gathering: g, index: i}
+		o := &gathered{gathering: g, index: i, more: i < last && c.Tenant == calls[last].Tenant}
 		o.Source = request.Source
 		o.Caller = request.Caller
 		o.Began = now
@@ -154,6 +155,7 @@ type gathered struct {
 	entry.Operation
 	gathering *gathering
 	index     int
+	more      bool           // more is as in coord.WriteRequest.
 	program   *steps.Program // program is nil except in a transaction.
 	listing   *entry.Listing // listing is nil except in a listing.
 }
@@ -194,6 +196,7 @@ func (o *gathered) start(ctx context.Context, c *gatheredCall) (err error) {
 	}
 
 	r.Timeout = o.timeout(ctx, c)
+	r.More = o.more
 	o.gathering.gate.Start(ctx, &o.Operation, r, a, o)
 	return nil
 }

@@ -64,6 +64,10 @@ type gatheredCall struct {
 	QueryFields
 }
 
+func (c *gatheredCall) isPlainWrite() bool {
+	return (c.Op == "put" || c.Op == "delete") && c.IfMatch == "" && c.IfNoneMatch == ""
+}
+
 // nonEmpty is a safeguard that is either left out or has a value, so that a failed read cannot drop a condition.
 type nonEmpty string
 

@@ -21,6 +21,8 @@ var wireKinds = [...]coord.CallKind{
 	storagepb.Kind_KIND_PREPARE_KEYS: coord.CallPrepareKeys,
 	storagepb.Kind_KIND_ACCEPT_KEYS:  coord.CallAcceptKeys,
 	storagepb.Kind_KIND_RELEASE_KEYS: coord.CallReleaseKeys,
+	storagepb.Kind_KIND_HEAD_KEYS:    coord.CallHeadKeys,
+	storagepb.Kind_KIND_APPLY_KEYS:   coord.CallApplyKeys,
 }
 
 // wireKindOf returns the kind of a call's operation. An unknown kind becomes one that every node rejects.
@@ -98,8 +100,10 @@ func (b *batch) add(id uint64, call *coord.Call, left time.Duration, acceptLarge
 	case coord.CallPrepareKeys, coord.CallAcceptKeys:
 		op.Version = b.versions[n].set(&call.Version.Head, nil)
 		b.rounds.setRound(op, call.Round)
+	case coord.CallHeadKeys, coord.CallApplyKeys:
+		b.rounds.setRound(op, call.Round)
 	}
-	if op.Version != nil {
+	if op.Version != nil || call.Kind == coord.CallApplyKeys {
 		op.NodeIncarnation = call.Incarnation
 		op.NodeClock = uint64(call.NodeClock)
 		op.AsksTimestamp = call.Asks.Timestamp

@@ -180,7 +180,7 @@ func newConn(
 // the operations in order, except those with a large value and large rounds.
 func (c *Client) Do(call *coord.Call) {
 	switch {
-	case len(call.Version.Value) > largeValue, isLargeTransaction(call.Round):
+	case len(call.Version.Value) > largeValue, !call.Kind.IsGathered() && isLargeTransaction(call.Round):
 		c.large.do(call)
 	case hasRound(call) && isLargeRecovery(call.Round):
 		c.startLargeRound(call)

@@ -33,8 +33,11 @@ import (
 // DefaultMaxConnections suffices for 256 coordinators. Each keeps up to three connections, and probes with a fourth.
 const DefaultMaxConnections = 1024
 
-// defaultMaxOperations is the default of ServerOptions.MaxOperations.
-const defaultMaxOperations = 8192
+// These are the defaults of ServerOptions.MaxOperations and MaxBytes.
+const (
+	defaultMaxOperations = 8192
+	defaultMaxBytes      = 32 << 20
+)
 
 // ServerOptions configure a Server.
 type ServerOptions struct {
@@ -73,7 +76,7 @@ type Tracing interface {
 func (o ServerOptions) withDefaults() (ServerOptions, error) {
 	o.MaxConnections = cmp.Or(o.MaxConnections, DefaultMaxConnections)
 	o.MaxOperations = cmp.Or(o.MaxOperations, defaultMaxOperations)
-	o.MaxBytes = cmp.Or(o.MaxBytes, 32<<20)
+	o.MaxBytes = cmp.Or(o.MaxBytes, defaultMaxBytes)
 	var faults []error
 	if o.Replica == nil {
 		faults = append(faults, errors.New("no replica"))

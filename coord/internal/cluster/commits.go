@@ -25,7 +25,7 @@ type Commits struct {
 
 func needsDisk(call *coord.Call) bool {
 	switch call.Kind {
-	case coord.CallApply, coord.CallPrepare, coord.CallPrepareKeys, coord.CallAcceptKeys:
+	case coord.CallApply, coord.CallPrepare, coord.CallPrepareKeys, coord.CallAcceptKeys, coord.CallApplyKeys:
 		return true
 	}
 	return false
@@ -34,7 +34,7 @@ func needsDisk(call *coord.Call) bool {
 // hasSynced reports whether a finished call that needsDisk has certainly waited for the disk.
 func hasSynced(call *coord.Call) bool {
 	// A promise for one key is usually made in memory, and a write that has an Age has changed nothing.
-	return call.Err == nil && call.Kind != coord.CallPrepare && call.Age == 0
+	return call.Err == nil && call.Kind != coord.CallPrepare && call.Age == 0 && call.Declined == nil
 }
 
 // Begin records the start of a call of any kind.

@@ -10,6 +10,7 @@
 //   - A costly function of a client never runs on the goroutine that finishes a call, which all tenants share.
 //   - A phase counts responses of one epoch. An operation that meets a newer ring waits until this coordinator knows
 //     that ring, and restarts the phase.
+//   - A write that shares its calls keeps its own result, timeout and charge, and waits at most gatherWait for others.
 //   - One coordinator has one proposal in flight for each key. Updates that arrive meanwhile share the next proposal.
 //
 // Executor.Run fetches newer rings in the background. An operation that meets an overdue multi-key promise starts its

@@ -109,6 +109,8 @@ func (o *operation) callBackLocked(ctx context.Context) {
 		waiter.Found(o.leaveRead(ctx))
 	case opUpdate:
 		o.leaveUpdate()
+	case opGathering:
+		o.leaveGathering()
 	}
 }
 

@@ -76,19 +76,35 @@ func (x *Executor) startWrite(
 		return
 	}
 
-	// Only a panic before the first call to a replica arrives here, so nothing else will respond.
-	defer panics.Handle(func(fault error) {
-		x.cluster.InFlight.End()
-		w.Written(coord.WriteResult{}, inDoubt(fault))
-	})
-
+	// Only a panic before the write has started or joined others arrives here, so nothing else will respond.
+	defer panics.Handle(func(fault error) { x.respond(w, coord.WriteResult{}, inDoubt(fault)) })
 	m.Store(req.Key, req.Value, coord.TypeString)
-	o := x.open(opWrite, m, p.View, p.Tenant, req.Key, req.Level, req.Deadline)
+	joined := x.gather(ctx, caller{m, w}, p, req)
+	if !joined {
+		x.startAlone(ctx, caller{m, w}, p, req, nil)
+	}
+}
+
+// startAlone runs a write with calls of its own. from is nil unless the write has been part of a protocol.Gathering.
+func (x *Executor) startAlone(
+	ctx context.Context, c caller, p *cluster.Permit, req *coord.WriteRequest, from *handover,
+) {
+	// Only a panic before the first call to a replica arrives here, so nothing else will respond.
+	defer panics.Handle(func(fault error) { x.respond(c.waiter, coord.WriteResult{}, inDoubt(fault)) })
+
+	o := x.open(opWrite, c.meter, p.View, p.Tenant, req.Key, req.Level, req.Deadline)
 	o.endWithin(p)
-	o.waiter = o.cancellable(ctx, w)
+	if from != nil {
+		o.takeOver(from)
+	}
+	o.waiter = o.cancellable(ctx, c.waiter)
 	o.prepareWrite(req)
-	if p.Refusal != nil {
+
+	switch {
+	case p.Refusal != nil:
 		o.write.Refuse(p.Refusal)
+	case from != nil && from.sent != nil:
+		o.write.Resume(from.sent)
 	}
 	o.start()
 }
@@ -126,7 +142,7 @@ func (x *Executor) startRead(
 	ctx context.Context, m coord.Meter, v *cluster.View, t *coord.Tenant, req *coord.ReadRequest,
 	options protocol.ReadOptions, w coord.Waiter,
 ) {
-	defer panics.Handle(func(fault error) { // See startWrite.
+	defer panics.Handle(func(fault error) { // See startAlone.
 		x.cluster.InFlight.End()
 		w.Found(coord.ReadResult{}, fault)
 	})

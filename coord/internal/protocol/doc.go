@@ -1,7 +1,7 @@
 // Package protocol decides what an operation on replicas does next. The state machines Write, Read and Update work on
-// one key, and MultiKey on several. They do no I/O and start no goroutines: a driver passes in responses and the time,
-// and dispatches the Effects that come out. Package kv drives the machines over real replicas, and the simulator drives
-// them from a seed. A machine is not safe for concurrent use.
+// one key, and MultiKey and Gathering on several. They do no I/O and start no goroutines: a driver passes in responses
+// and the time, and dispatches the Effects that come out. Package kv drives the machines over real replicas, and the
+// simulator drives them from a seed. A machine is not safe for concurrent use.
 //
 // # Reads and writes
 //

@@ -93,6 +93,12 @@ func (fx *Effects) FillCall(call *coord.Call, m Machine, s Send) (mutates bool) 
 	if multi, ok := m.(*MultiKey); ok {
 		return multi.fillCall(call, s)
 	}
+	if gathering, ok := m.(*Gathering); ok {
+		call.Round = gathering.roundOf(s.Phase)
+		call.Key = call.Round.Keys[0].Key
+		call.Token = call.Round.Keys[0].Token
+		return s.kind == coord.CallApplyKeys
+	}
 
 	mutates = s.kind == coord.CallApply || s.kind == coord.CallPrepare || s.kind == coord.CallRelease
 	if !mutates {

@@ -65,6 +65,7 @@ type Response struct {
 	Priority     coord.Priority // Priority is the claim on the key of the oldest request that waits for the key.
 	Promise      coord.PromiseState
 	Reports      []coord.KeyReport
+	Declined     []int
 	Err          error
 	Key          string       // Key is the key of the call.
 	Sent         coord.Ballot // Sent is the ballot of the version that the call carried.
@@ -83,6 +84,7 @@ func ResponseTo(call *coord.Call) Response {
 		Priority:     call.OldestPriority,
 		Promise:      call.Promise,
 		Reports:      call.Reports,
+		Declined:     call.Declined,
 		Err:          call.Err,
 		Key:          call.Key,
 		Sent:         call.Version.Ballot(),

@@ -45,6 +45,16 @@ func (q *quorumCall) fail(i int, err error) {
 	}
 }
 
+// onlyRejections reports whether every response so far was a rejection, so that none of those calls has had an effect.
+func (q *quorumCall) onlyRejections() bool {
+	for i := range (q.asked & q.tally.no).all() {
+		if !errors.Is(q.errs[i], coord.ErrReplicaRejected) {
+			return false
+		}
+	}
+	return q.tally.yes == 0
+}
+
 // recoverable reports whether enough replicas could still agree if the unreachable replicas came back.
 func (q *quorumCall) recoverable() bool {
 	t := q.tally

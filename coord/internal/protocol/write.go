@@ -37,9 +37,9 @@ type Write struct {
 	version coord.Version
 	intent  coord.Intent
 	sends   sendPhase
-	// sentToOlderRing is set if the version was also sent to the replicas of an older ring, with an unknown result.
-	sentToOlderRing bool
-	proposer        *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
+	// sentBefore is set if the version was also sent under an older ring or by a Gathering, with an unknown result.
+	sentBefore bool
+	proposer   *proposer // proposer is nil unless a Paxos promise has forced the write to run Paxos too.
 
 	conflict conflict // conflict is a pair of concurrent versions that the write has seen, for coord.Events.
 	result   coord.WriteResult
@@ -109,6 +109,10 @@ func (w *Write) Decided() (version, winner, loser coord.Head) {
 func (w *Write) Start(now Instant, fx *Effects) {
 	w.openClocks()
 	w.openSends()
+	if w.sentBefore {
+		w.send(now, fx)
+		return
+	}
 	if w.idempotent {
 		fx.Store = StepReserve
 	}
@@ -144,7 +148,7 @@ func (w *Write) Restart(now Instant, fx *Effects) {
 		w.proceed(now, fx)
 	case writeSending:
 		// A former replica may have the version, so the write can no longer end as "not applied".
-		w.sentToOlderRing = true
+		w.sentBefore = true
 		w.send(now, fx)
 	}
 }
@@ -181,14 +185,14 @@ func (w *Write) Reply(phase Phase, i int, resp Response, now Instant, fx *Effect
 	}
 }
 
+// resultOf returns the response to a write whose version enough replicas hold.
+func (p *ReplicaPlan) resultOf(v *coord.Version) coord.WriteResult {
+	return coord.WriteResult{Clock: v.Clock, Replicas: Needed(p.level, p.rf), Level: p.level, Change: v.Change()}
+}
+
 func (w *Write) succeed(fx *Effects) {
-	w.result = coord.WriteResult{
-		Clock:     w.version.Clock,
-		Replicas:  Needed(w.level, w.rf),
-		Level:     w.level,
-		Duplicate: w.record.duplicate,
-		Change:    w.version.Change(),
-	}
+	w.result = w.resultOf(&w.version)
+	w.result.Duplicate = w.record.duplicate
 	w.stage = writeResponded
 	fx.Respond = true
 	w.hint(fx)

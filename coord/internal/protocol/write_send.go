@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"errors"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -127,7 +126,7 @@ func (w *Write) failSend(now Instant, fx *Effects) {
 		return
 	}
 
-	mayBeStored := w.record.mayHaveVersion || w.sentToOlderRing || w.sends.tally.yes != 0 || !w.allRejected()
+	mayBeStored := w.record.mayHaveVersion || w.sentBefore || !w.sends.onlyRejections()
 	outcome := coord.InDoubt
 	switch {
 	case mayBeStored:
@@ -143,16 +142,6 @@ func (w *Write) failSend(now Instant, fx *Effects) {
 		}
 	}
 	w.fail(outcome, w.sends.quorumError(w.phaseName(), &w.ReplicaPlan), fx)
-}
-
-// allRejected reports whether every failure so far was a rejection, so that no failed replica has applied the version.
-func (w *Write) allRejected() bool {
-	for i := range w.Targets {
-		if w.sends.asked.has(i) && w.sends.errs[i] != nil && !errors.Is(w.sends.errs[i], coord.ErrReplicaRejected) {
-			return false
-		}
-	}
-	return true
 }
 
 // hint requests hints for the replicas that failed or were not asked, once the write has responded and the version

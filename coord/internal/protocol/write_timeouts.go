@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -72,14 +73,24 @@ func (w *Write) Wake(now Instant, fx *Effects) {
 // hedge asks one more replica for its version, so that the first phase can end without the slow replicas.
 func (w *Write) hedge(now Instant, fx *Effects) {
 	w.hedging.at = Never
-	if w.clocksKnown || w.clocks.hedgeTargets() == 0 {
+	if !w.clocksKnown {
+		w.hedging.hedgeHeads(&w.clocks, coord.CallHead, w.hedges, w.hedgeAfter, now, fx)
+	}
+}
+
+// hedgeHeads makes the hedged call that is due in the first phase q of a write, if a replica is left to ask.
+func (t *hedgeTimer) hedgeHeads(
+	q *quorumCall, kind coord.CallKind, budget *hedgeBudget, hedgeAfter time.Duration, now Instant, fx *Effects,
+) {
+	t.at = Never
+	if q.hedgeTargets() == 0 {
 		return
 	}
 
-	allowed := w.hedging.fire(w.hedges, now, w.hedgeAfter)
+	allowed := t.fire(budget, now, hedgeAfter)
 	if allowed {
-		i, _ := w.clocks.askHedge()
-		fx.call(coord.CallHead, 0, PhaseClocks, i)
+		i, _ := q.askHedge()
+		fx.call(kind, 0, PhaseClocks, i)
 		fx.markHedge()
 	}
 }

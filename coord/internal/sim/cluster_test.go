@@ -64,9 +64,13 @@ type simFigures struct {
 	regroupings  int64 // that have completed
 	rounds       roundCounts
 	puts         putCounts
+	gathered     [gatheredWays]int64
 }
 
 func (f *simFigures) add(x *simFigures) {
+	for way, count := range x.gathered {
+		f.gathered[way] += count
+	}
 	f.operations += x.operations
 	f.succeeded += x.succeeded
 	f.checked += x.checked

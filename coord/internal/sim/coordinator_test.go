@@ -43,9 +43,10 @@ type simCoordinator struct {
 	following  bool // it is loading a newer ring
 	deaf       bool // metadata does not notify it of changes
 	running    []*simAttempt
-	recovering []bool  // by simKey.index: whether a recovery has begun with the key
-	highest    int64   // highest reading of its clock in this incarnation
-	issued     []int64 // highest timestamp issued in this incarnation, by simKey.index
+	gatherings []*simGathering // those that further writes can join
+	recovering []bool          // by simKey.index: whether a recovery has begun with the key
+	highest    int64           // highest reading of its clock in this incarnation
+	issued     []int64         // highest timestamp issued in this incarnation, by simKey.index
 }
 
 // start begins a new process. It has only its id and what metadata stores.
@@ -119,6 +120,7 @@ func (c *simCoordinator) crash() {
 		r.cutOff()
 	}
 	c.parked = nil
+	c.gatherings = nil
 	updates := c.updates
 	c.updates = nil
 	for _, t := range updates {
@@ -154,8 +156,10 @@ type simAttempt struct {
 	machine           checkedMachine // write, read, update or that of multi
 	write             protocol.Write
 	read              protocol.Read
-	update            *protocol.Update // nil for a write or read
-	multi             *simMultiKey     // nil for an operation on one key
+	update            *protocol.Update   // nil for a write or read
+	multi             *simMultiKey       // nil for an operation on one key
+	gathered          bool               // it is part of a gathering that has not responded
+	shared            *coord.WriteResult // the response of that gathering, if it has acknowledged the write
 	fx                protocol.Effects
 	wakeAt            protocol.Instant
 	deadline          protocol.Instant
@@ -263,6 +267,9 @@ func (s *sim) begin(c *simCoordinator, op *simRequest, level coord.Level) (*simA
 		if idempotencyKey == "" {
 			a.group = new(effect)
 		}
+		if waits := c.gather(a, &req); waits {
+			return a, a.gen
+		}
 	}
 	if idempotencyKey != "" {
 		a.idempotentRequest = coord.IdempotentRequest{
@@ -319,6 +326,13 @@ func (a *simAttempt) place(v *cluster.View, t *coord.Tenant) {
 // does.
 func (a *simAttempt) dispatch() {
 	s := a.s
+	if a.shared != nil && a.outstanding == 0 {
+		a.recycle()
+		return
+	}
+	if a.gathered || a.shared != nil {
+		return // Its own state machine has not started.
+	}
 	fx := &a.fx
 	state := a.machine.Snapshot()
 	if fx.Respond && state.ProposerFailed {
@@ -370,6 +384,11 @@ func (a *simAttempt) dispatch() {
 func (a *simAttempt) send(send protocol.Send) {
 	var content coord.Call
 	a.fx.FillCall(&content, a.machine, send)
+	a.sendCall(send, &content, simPart{})
+}
+
+// sendCall sends a call of the attempt's own state machine, or its part of a gathered call.
+func (a *simAttempt) sendCall(send protocol.Send, content *coord.Call, part simPart) {
 	s := a.s
 	if a.multi != nil {
 		a.deadline = a.multi.machine.Deadline()
@@ -378,7 +397,7 @@ func (a *simAttempt) send(send protocol.Send) {
 	n := p.Replica.(*simLink).n
 	call := s.newCall(&simCall{
 		s: s, attempt: a, gen: a.gen, round: a.round, serial: a.serial, slot: a.slots, c: a.c, process: a.c.process,
-		n: n, key: a.key,
+		n: n, key: a.key, part: part,
 		epoch: a.replicaPlan().Epoch, heartbeat: a.heartbeat[send.Target],
 		kind: content.Kind, intent: content.Intent, hold: content.Hold, repeats: content.Repeats, phase: send.Phase,
 		target: send.Target, asks: content.Asks,
@@ -403,7 +422,7 @@ func (a *simAttempt) send(send protocol.Send) {
 	default:
 		call.key = s.keyNamed(a.key.tenant, content.Key)
 		call.keys = content.Round
-		call.multi = s.sendingRound(a, &content)
+		call.multi = s.sendingRound(a, content)
 	}
 	p.Sending(s.now)
 	if s.traced(a.key) {
@@ -454,6 +473,15 @@ func (c *simCoordinator) finish(call *simCall) {
 	}
 	if s.swarm.transactions > 0 {
 		c.recoverIfOverdue(call)
+	}
+	if call.part.of != nil {
+		gen := a.gen
+		call.part.finish(call)
+		s.freeCall(call)
+		if a.gen == gen {
+			a.dispatch()
+		}
+		return
 	}
 	newer := protocol.NewerEpoch(call.err)
 	switch {
@@ -524,7 +552,7 @@ func (a *simAttempt) abandon() {
 		s.note(a.key, "attempt %d: the client is gone", a.serial)
 	}
 	op := a.op
-	if a.reading || a.c.pausedUntil > s.now {
+	if a.reading || a.gathered || a.c.pausedUntil > s.now {
 		op.cutOff()
 		return
 	}
@@ -613,7 +641,7 @@ func (a *simAttempt) err() (err error) {
 	if a.reading {
 		_, err = a.read.Response()
 	} else {
-		_, err = a.write.Response()
+		_, err = a.writeResponse()
 	}
 	return err
 }

@@ -16,6 +16,8 @@
 // the rare cases: a late version, replicas that have forgotten it, and an upgrade
 // (stamps_schedules_test.go).
 //
+// In TestGatherings, plain writes also share their calls (gathering_test.go).
+//
 // The simulator runs no maintenance. It injects only the effects that the
 // protocol must tolerate: draining and joint epochs, late deliveries, dropped
 // tombstones and sweeps of overdue promises. Migrations, hinted handoff and garbage

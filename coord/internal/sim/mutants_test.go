@@ -126,6 +126,7 @@ var plantedBugs = []plantedBug{
 	{mutant.EvictionForgets, "retryAfterEviction"},
 	{mutant.MigrationForgets, "retryAfterMigration"},
 	{mutant.MixedPaths, "retryAfterUpgrade"},
+	{mutant.ResumesAnew, "gatherings"},
 }
 
 // directions change the configuration that a seed has drawn, so that a run
@@ -136,6 +137,7 @@ var directions = map[string]func(*swarm, dice){
 	"changes":               changes,
 	"collections":           collections,
 	"expiries":              expiries,
+	"gatherings":            gatherings,
 	"laggards":              laggards,
 	"lateAssignments":       lateAssignments,
 	"updates":               updates,

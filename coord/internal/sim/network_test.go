@@ -35,6 +35,7 @@ type simCall struct {
 	copy    bool // a duplicate that the caller does not know about
 	copied  bool // there are several copies of the call
 	learn   bool
+	part    simPart // zero unless the call is part of a gathered one
 
 	kind         coord.CallKind
 	hold         time.Duration

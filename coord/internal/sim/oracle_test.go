@@ -255,7 +255,7 @@ func (s *sim) checkResponse(a *simAttempt) {
 		s.checkRead(a)
 		return
 	}
-	result, err := a.write.Response()
+	result, err := a.writeResponse()
 	if s.traced(k) {
 		s.note(k, "attempt %d responds: %v", a.serial, cmp.Or(err, errors.New("ok")))
 	}

@@ -79,6 +79,7 @@ type swarm struct {
 	idempotent     float64    // share of writes that have an idempotency key
 	stamps         float64    // share of those that name their versions
 	hot            float64    // share of their attempts that skip the plain write, as for a hot key or a refusal
+	gathers        float64    // share of the plain writes at quorum that share their calls
 	reuse          float64    // share of writes with an idempotency key that use the key of another request
 	replay         float64    // share of those that repeat a request that has ended
 	impatient      float64    // share of those that are sent to several coordinators at the same time

@@ -23,7 +23,7 @@ type place struct {
 
 // next returns the place of a request or a response that is sent now.
 func (s *sequence) next(kind coord.CallKind) *place {
-	if kind == coord.CallHead || kind == coord.CallRead {
+	if kind == coord.CallHead || kind == coord.CallHeadKeys || kind == coord.CallRead {
 		return nil
 	}
 	p := &place{sent: time.Now(), delivered: make(chan struct{})}

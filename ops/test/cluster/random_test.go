@@ -79,13 +79,13 @@ func TestRandomFaultsWithTransactions(t *testing.T) {
 	})
 }
 
-// TestRandomFaultsWithLargeRounds has transactions of over a hundred keys, beside small ones.
+// TestRandomFaultsWithLargeRounds has transactions of over a hundred keys, beside small ones and gathered writes.
 func TestRandomFaultsWithLargeRounds(t *testing.T) {
 	eachRun(t, func(run *randomRun) {
 		mostlyTogether(run)
 		run.rounds = 3
 		run.lateAttempts = false // The workloads have few stamps.
-	}, largeRounds, cluster.LoneTransactions())
+	}, largeRounds, cluster.LoneTransactions(), cluster.Batches(24))
 }
 
 // TestRandomFaultsWithPartitions has more nodes than a partition has replicas. Half of the runs partition by tag.

@@ -155,7 +155,8 @@ func (n *network) carryCall(ctx context.Context, l *link, call *coord.Call, exch
 	if call.Kind == coord.CallReleaseKeys && n.rand.Int64N(100) < n.lostReleases.Load() {
 		return errNoResponse
 	}
-	if reach, changed := l.route.state(); reach == OnlyHeads && call.Kind != coord.CallHead {
+	asksHeads := call.Kind == coord.CallHead || call.Kind == coord.CallHeadKeys
+	if reach, changed := l.route.state(); reach == OnlyHeads && !asksHeads {
 		select {
 		case <-changed:
 		case <-ctx.Done():

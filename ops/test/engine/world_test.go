@@ -38,7 +38,7 @@ var (
 		txnScenarios, chainScenarios, placeholderScenarios, stampScenarios, rangeScenarios, recordScenarios)
 	scenariosInOneRound = slices.Concat(
 		roundScenarios, pathScenarios, laneScenarios, roundRecoveryScenarios, expiryScenarios, rivalScenarios(),
-		documentScenarios, largeRoundScenarios)
+		documentScenarios, largeRoundScenarios, gatheringScenarios)
 )
 
 func TestTxn_ScenariosInOneRound(t *testing.T) {

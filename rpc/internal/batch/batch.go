@@ -68,6 +68,7 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 			break
 		}
 		o := b.next()
+		requests[i].More = len(requests) >= coord.MinGatheredWrites && b.startsAnother()
 		gate.StartWrite(ctx, &o.Operation, &requests[i], "", o)
 	}
 	if err := b.finish(ctx); err != nil {
@@ -232,6 +233,11 @@ func (b *batch) makeRoom(ctx context.Context, most int) error {
 		return err
 	}
 	return nil
+}
+
+// startsAnother reports whether a further operation can start without waiting for one to end.
+func (b *batch) startsAnother() bool {
+	return b.started < len(b.requests) && b.inFlight < b.group.Width()
 }
 
 // next returns the batch's next operation to start.

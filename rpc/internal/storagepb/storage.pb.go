@@ -39,6 +39,8 @@ const (
 	Kind_KIND_PREPARE_KEYS Kind = 8  // durably promises the ballot for all round_keys, and returns reports
 	Kind_KIND_ACCEPT_KEYS  Kind = 9  // stores the versions of all round_keys, or none
 	Kind_KIND_RELEASE_KEYS Kind = 10 // ends the multi-key promise that has the key, if it has the ballot
+	Kind_KIND_HEAD_KEYS    Kind = 11 // KIND_HEAD for each of round_keys; returns reports
+	Kind_KIND_APPLY_KEYS   Kind = 12 // KIND_APPLY for each of round_keys by itself
 )
 
 // Enum value maps for Kind.
@@ -55,6 +57,8 @@ var (
 		8:  "KIND_PREPARE_KEYS",
 		9:  "KIND_ACCEPT_KEYS",
 		10: "KIND_RELEASE_KEYS",
+		11: "KIND_HEAD_KEYS",
+		12: "KIND_APPLY_KEYS",
 	}
 	Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":  0,
@@ -68,6 +72,8 @@ var (
 		"KIND_PREPARE_KEYS": 8,
 		"KIND_ACCEPT_KEYS":  9,
 		"KIND_RELEASE_KEYS": 10,
+		"KIND_HEAD_KEYS":    11,
+		"KIND_APPLY_KEYS":   12,
 	}
 )
 
@@ -871,7 +877,7 @@ type RoundKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
 	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Version       *Version               `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`                    // only in an accept, if the key changes
+	Version       *Version               `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`                    // only in an apply, or in an accept if the key changes
 	HeadOnly      bool                   `protobuf:"varint,4,opt,name=head_only,json=headOnly,proto3" json:"head_only,omitempty"` // only in a prepare: the report may lack the value
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -942,7 +948,8 @@ type KeyReport struct {
 	Valued        bool                   `protobuf:"varint,2,opt,name=valued,proto3" json:"valued,omitempty"`
 	Age           int64                  `protobuf:"varint,3,opt,name=age,proto3" json:"age,omitempty"`
 	Undecided     int64                  `protobuf:"fixed64,4,opt,name=undecided,proto3" json:"undecided,omitempty"`
-	Size          uint32                 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"` // of the value, even if held lacks it
+	Size          uint32                 `protobuf:"varint,5,opt,name=size,proto3" json:"size,omitempty"`    // of the value, even if held lacks it
+	Floor         int64                  `protobuf:"fixed64,6,opt,name=floor,proto3" json:"floor,omitempty"` // only for KIND_HEAD_KEYS
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1012,6 +1019,13 @@ func (x *KeyReport) GetSize() uint32 {
 	return 0
 }
 
+func (x *KeyReport) GetFloor() int64 {
+	if x != nil {
+		return x.Floor
+	}
+	return 0
+}
+
 type Reply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Id     uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the operation
@@ -1029,11 +1043,12 @@ type Reply struct {
 	HoldsSent      bool             `protobuf:"varint,14,opt,name=holds_sent,json=holdsSent,proto3" json:"holds_sent,omitempty"` // of an apply: the node holds the version of the operation, so held is left out
 	Scan           *ScanReply       `protobuf:"bytes,15,opt,name=scan,proto3" json:"scan,omitempty"`                             // set in every reply to a scan, even if code is not CODE_OK
 	Promise        uint32           `protobuf:"varint,16,opt,name=promise,proto3" json:"promise,omitempty"`                      // of a head or read: the key belongs to a multi-key promise; 1: it is open, 2: it is overdue
-	Reports        []*KeyReport     `protobuf:"bytes,17,rep,name=reports,proto3" json:"reports,omitempty"`                       // of KIND_PREPARE_KEYS: one for each of round_keys
+	Reports        []*KeyReport     `protobuf:"bytes,17,rep,name=reports,proto3" json:"reports,omitempty"`                       // of KIND_PREPARE_KEYS and KIND_HEAD_KEYS: one for each of round_keys
 	Failure        *Failure         `protobuf:"bytes,21,opt,name=failure,proto3" json:"failure,omitempty"`
 	Omitted        bool             `protobuf:"varint,22,opt,name=omitted,proto3" json:"omitted,omitempty"`                                    // of a read: held lacks its value, because of max_value
 	Admitted       bool             `protobuf:"varint,23,opt,name=admitted,proto3" json:"admitted,omitempty"`                                  // of a prepare: the node has admitted the version of asks_hash, or one that descends from it
 	Promised       int64            `protobuf:"fixed64,24,opt,name=promised,proto3" json:"promised,omitempty"`                                 // with promise: the timestamp of its ballot
+	Declined       []uint32         `protobuf:"varint,25,rep,packed,name=declined,proto3" json:"declined,omitempty"`                           // of KIND_HEAD_KEYS and KIND_APPLY_KEYS: as coord.Call.Declined
 	CatalogSummary *CatalogResponse `protobuf:"bytes,70,opt,name=catalog_summary,json=catalogSummary,proto3" json:"catalog_summary,omitempty"` // only uuid, stamp and checksum, as of after the operation has arrived
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1186,6 +1201,13 @@ func (x *Reply) GetPromised() int64 {
 		return x.Promised
 	}
 	return 0
+}
+
+func (x *Reply) GetDeclined() []uint32 {
+	if x != nil {
+		return x.Declined
+	}
+	return nil
 }
 
 func (x *Reply) GetCatalogSummary() *CatalogResponse {
@@ -6565,13 +6587,14 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x124\n" +
 	"\aversion\x18\x03 \x01(\v2\x1a.pairdb.storage.v1.VersionR\aversion\x12\x1b\n" +
-	"\thead_only\x18\x04 \x01(\bR\bheadOnly\"\x97\x01\n" +
+	"\thead_only\x18\x04 \x01(\bR\bheadOnly\"\xad\x01\n" +
 	"\tKeyReport\x12.\n" +
 	"\x04held\x18\x01 \x01(\v2\x1a.pairdb.storage.v1.VersionR\x04held\x12\x16\n" +
 	"\x06valued\x18\x02 \x01(\bR\x06valued\x12\x10\n" +
 	"\x03age\x18\x03 \x01(\x03R\x03age\x12\x1c\n" +
 	"\tundecided\x18\x04 \x01(\x10R\tundecided\x12\x12\n" +
-	"\x04size\x18\x05 \x01(\rR\x04size\"\xdf\x05\n" +
+	"\x04size\x18\x05 \x01(\rR\x04size\x12\x14\n" +
+	"\x05floor\x18\x06 \x01(\x10R\x05floor\"\xfb\x05\n" +
 	"\x05Reply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x17.pairdb.storage.v1.CodeR\x04code\x12.\n" +
@@ -6590,7 +6613,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\afailure\x18\x15 \x01(\v2\x1a.pairdb.storage.v1.FailureR\afailure\x12\x18\n" +
 	"\aomitted\x18\x16 \x01(\bR\aomitted\x12\x1a\n" +
 	"\badmitted\x18\x17 \x01(\bR\badmitted\x12\x1a\n" +
-	"\bpromised\x18\x18 \x01(\x10R\bpromised\x12K\n" +
+	"\bpromised\x18\x18 \x01(\x10R\bpromised\x12\x1a\n" +
+	"\bdeclined\x18\x19 \x03(\rR\bdeclined\x12K\n" +
 	"\x0fcatalog_summary\x18F \x01(\v2\".pairdb.storage.v1.CatalogResponseR\x0ecatalogSummaryJ\x04\b\x03\x10\x04J\x04\b\x05\x10\x06J\x04\b\t\x10\n" +
 	"J\x04\b\n" +
 	"\x10\vJ\x04\b\x12\x10\x13J\x04\b\x13\x10\x14J\x04\b\x14\x10\x15R\x04textR\x05epochR\x05aboveR\x04busyR\aoverdueR\tkey_indexR\amissing\"\x87\x01\n" +
@@ -7059,7 +7083,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x14CloseSnapshotRequest\x12/\n" +
 	"\x04mark\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04mark\x12\x1a\n" +
 	"\bremember\x18\x02 \x01(\bR\bremember\"\x17\n" +
-	"\x15CloseSnapshotResponse*\xd0\x01\n" +
+	"\x15CloseSnapshotResponse*\xf9\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_HEAD\x10\x01\x12\r\n" +
@@ -7073,7 +7097,9 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x11KIND_PREPARE_KEYS\x10\b\x12\x14\n" +
 	"\x10KIND_ACCEPT_KEYS\x10\t\x12\x15\n" +
 	"\x11KIND_RELEASE_KEYS\x10\n" +
-	"*Y\n" +
+	"\x12\x12\n" +
+	"\x0eKIND_HEAD_KEYS\x10\v\x12\x13\n" +
+	"\x0fKIND_APPLY_KEYS\x10\f*Y\n" +
 	"\x06Intent\x12\x16\n" +
 	"\x12INTENT_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fINTENT_WRITE\x10\x01\x12\x11\n" +

@@ -86,7 +86,17 @@ const notDurable = -1
 type history struct {
 	changes   []Change
 	bytes     int
+	skipped   int // skipped counts the forgotten changes that are still in the array, before changes.
 	forgotten *commit
+}
+
+// add appends a change. The array doubles when it is full, because append would move a long history far more often.
+func (h *history) add(c *Change) {
+	if len(h.changes) == cap(h.changes) {
+		h.changes = slices.Grow(h.changes, len(h.changes))
+		h.skipped = 0
+	}
+	h.changes = append(h.changes, *c)
 }
 
 // forget removes the first n changes.
@@ -98,7 +108,14 @@ func (h *history) forget(n int) {
 		h.bytes -= h.changes[i].bytes()
 	}
 	h.forgotten = h.changes[n-1].commit
-	h.changes = slices.Clone(h.changes[n:])
+	h.changes = h.changes[n:]
+
+	// A copy at each sweep would move each change twenty times.
+	h.skipped += n
+	if h.skipped > len(h.changes) {
+		h.changes = slices.Clone(h.changes)
+		h.skipped = 0
+	}
 }
 
 // Log has the recent changes of all keyspaces. Any goroutine may call Quiet and Check. The other methods belong to the
@@ -132,7 +149,7 @@ func (l *Log) Add(at time.Duration, changes []Change) {
 			l.keyspaces[strings.Clone(c.Report.Keyspace)] = h
 		}
 		c.commit = l.open
-		h.changes = append(h.changes, c)
+		h.add(&c)
 		bytes := c.bytes()
 		h.bytes += bytes
 		l.bytes += bytes

@@ -247,8 +247,8 @@ func (s *Set) Events() coord.Events {
 		},
 		ReplicaCall: func(node string, kind coord.CallKind, took time.Duration, err error) {
 			r := s.replicas.get(node)
-			if kind == coord.CallAcceptKeys {
-				kind = coord.CallApply // Both store versions, so a slow disk shows even if all writes are transactions.
+			if kind == coord.CallAcceptKeys || kind == coord.CallApplyKeys {
+				kind = coord.CallApply // All store versions, so a slow disk shows whichever way the writes take.
 			}
 			if i := int(kind) - int(callKinds[0]); i >= 0 && i < len(callKinds) {
 				r.calls[i].observe(took)

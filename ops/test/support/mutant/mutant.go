@@ -390,6 +390,9 @@ const (
 	LateNotApplied    Bug = "a request whose stamp has ended says that it is not applied"
 )
 
+// ResumesAnew is a bug of gathered writes.
+const ResumesAnew Bug = "a write whose gathering has sent its version goes on with a new one"
+
 // Named versions.
 const (
 	NoFirstPhase       Bug = "a named version is sent whatever the replicas hold"
