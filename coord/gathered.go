@@ -3,7 +3,7 @@ package coord
 import "errors"
 
 // Plain writes that arrive together share their calls: CallHeadKeys and CallApplyKeys. Such a gathered call only saves
-// messages. A replica serves it as one CallHead or CallApply for each key, so the keys may come in any order, and twice.
+// messages. A replica serves it as one CallHead or CallApply for each key, so keys may come in any order, and twice.
 // Nothing is atomic. Package protocol has the coordinator's side (type Gathering).
 
 const (

@@ -8,7 +8,7 @@ import (
 )
 
 // NamedVersion is the version that all attempts of a stamped put or delete compute from the request, so that they need
-// no record to agree on one. Package single has the rules. The zero NamedVersion stands for none.
+// no record to agree on one. Package write has the rules. The zero NamedVersion stands for none.
 type NamedVersion struct {
 	Timestamp int64
 	Hash      uint64

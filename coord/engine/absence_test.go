@@ -27,7 +27,7 @@ func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool
 	seen := first.Observe()
 	return func() bool {
 		t.Helper()
-		r, err := e.Transactions.Update(t.Context(), coord.Free{}, coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
+		r, err := e.Writes.Update(t.Context(), coord.Free{}, coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
 			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 				return coord.Mutation{}, seen.Holds(&found)
 			}})
@@ -221,7 +221,7 @@ func TestKV_OnlyLongValuesAreMissingInUpdates(t *testing.T) {
 		for _, size := range []int{0, 1, coord.ShortValueBytes, coord.ShortValueBytes + 1} {
 			key := fmt.Sprint(size)
 			put(t, e, key, string(make([]byte, size)), coord.All)
-			r, err := e.Transactions.Update(t.Context(), coord.Free{},
+			r, err := e.Writes.Update(t.Context(), coord.Free{},
 				coord.UpdateRequest{Tenant: cluster.Tenant, Key: key,
 					Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 						return coord.Mutation{}, found.Value

@@ -177,7 +177,7 @@ func TestBackup_ImportAfterAPromise(t *testing.T) {
 		put(t, source, "k", "v", coord.All)
 		old := exported(t, source)
 		reject := func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
-		_, err := target.Transactions.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := target.Writes.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: "k", Update: reject,
 		})
 		if err != nil {

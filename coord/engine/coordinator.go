@@ -28,12 +28,12 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/reindex"
 	"github.com/pairdb/coordinator/coord/internal/repair"
-	"github.com/pairdb/coordinator/coord/internal/single"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 	"github.com/pairdb/coordinator/coord/internal/txn"
 	"github.com/pairdb/coordinator/coord/internal/unique"
 	"github.com/pairdb/coordinator/coord/internal/upgrade"
 	"github.com/pairdb/coordinator/coord/internal/watch"
+	"github.com/pairdb/coordinator/coord/internal/write"
 )
 
 // Coordinator is the engine of one coordinator process. The exported fields are the parts that serve requests.
@@ -42,7 +42,8 @@ type Coordinator struct {
 	Cluster *cluster.Cluster // Cluster knows the topology and the storage nodes.
 	Tenants *cluster.Tenants // Tenants creates, changes and caches tenants.
 	KV      *kv.Executor     // KV runs operations on single keys, and does not wait for transactions' locks.
-	// Transactions runs the transactions, reads and writes of clients, which respect locks and unique indexes.
+	Writes  *write.Writer    // Writes runs the clients' writes of one key.
+	// Transactions runs the transactions and reads of clients, which respect locks and unique indexes.
 	Transactions *unique.Enforcer
 	Queries      *query.Runner
 	Indexes      query.Indexes
@@ -137,13 +138,12 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	c.Queries = &query.Runner{Cluster: state, Executor: c.KV, Settle: transactions.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}
 	c.Transactions = &unique.Enforcer{
-		Manager: transactions, Cluster: state, Queries: c.Queries,
-		ReserveRecord: c.Idempotency.Reserve, PeekRecord: records.Peek, IdempotencyTTL: o.IdempotencyTTL,
+		Manager: transactions, Cluster: state, Queries: c.Queries, WriteTimeout: o.WriteTimeout,
 	}
-	c.Transactions.Single = &single.Writer{
-		Cluster: state, HotKeys: c.HotKeys, Transact: c.Transactions.Transact, PlainUpdate: transactions.Update,
-		StartPlainWrite: c.KV.StartWrite, AdmitStamp: c.horizon.Admit,
-		WriteTimeout: o.WriteTimeout, DefaultLevel: o.DefaultLevel,
+	c.Writes = &write.Writer{
+		Cluster: state, HotKeys: c.HotKeys, Keys: c.KV, Transactions: transactions, Unique: c.Transactions,
+		ReserveRecord: c.Idempotency.Reserve, PeekRecord: records.Peek, AdmitStamp: c.horizon.Admit,
+		WriteTimeout: o.WriteTimeout, DefaultLevel: o.DefaultLevel, IdempotencyTTL: o.IdempotencyTTL,
 	}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,

@@ -113,7 +113,7 @@ func changeIf(t testing.TB, e *engine.Coordinator, key, value string) {
 	update := func(coord.State, time.Time) (coord.Mutation, any) {
 		return coord.Mutation{Kind: coord.MutationSet, Value: []byte(value)}, nil
 	}
-	_, err := e.Transactions.Update(t.Context(), coord.Free{},
+	_, err := e.Writes.Update(t.Context(), coord.Free{},
 		coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: update})
 	if err != nil {
 		t.Fatal(err)

@@ -147,7 +147,7 @@ func TestQuery_UpdateIsIndexedByItsResult(t *testing.T) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: value}, nil
 		}
 		req := coord.UpdateRequest{Tenant: cluster.Tenant, Key: "d/0", Update: increment, NeedsValue: true}
-		must.Value(d.Transactions.Update(t.Context(), coord.Free{}, req))(t)
+		must.Value(d.Writes.Update(t.Context(), coord.Free{}, req))(t)
 		d.want(`{"a":6}`, "0")
 		d.want(`[["a","<",6]]`, "")
 	})

@@ -84,7 +84,7 @@ func TestBackup_PreemptedWriteIsNewerThanTheBackupOfTheUpdate(t *testing.T) {
 		set := func(coord.State, time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("edited")}, nil
 		}
-		_, err := updater.Transactions.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := updater.Writes.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: "k", Update: set, Level: coord.All,
 		})
 		if err != nil {

@@ -67,7 +67,7 @@ func growLarge(t *testing.T, e *engine.Coordinator, idempotencyKey string) error
 	req.IdempotencyKey = idempotencyKey
 	req.Encode = func(any) []byte { return []byte("grown") }
 	req.Decode = func([]byte) (any, error) { return nil, nil }
-	_, err := e.Transactions.Update(t.Context(), coord.Free{}, req)
+	_, err := e.Writes.Update(t.Context(), coord.Free{}, req)
 	return err
 }
 

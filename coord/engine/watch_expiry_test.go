@@ -16,7 +16,7 @@ func putUntil(t testing.TB, e *engine.Coordinator, key string, expires time.Time
 	update := func(coord.State, time.Time) (coord.Mutation, any) {
 		return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v"), Expires: expires.UnixNano()}, nil
 	}
-	_, err := e.Transactions.Update(t.Context(), coord.Free{},
+	_, err := e.Writes.Update(t.Context(), coord.Free{},
 		coord.UpdateRequest{Tenant: cluster.Tenant, Key: key, Update: update})
 	if err != nil {
 		t.Fatal(err)

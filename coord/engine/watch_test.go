@@ -292,7 +292,7 @@ func TestWatch_WatchesShareTheEncodingOfACollection(t *testing.T) {
 		e := start(newCluster(t, 3), nil)
 		watchers := quietWatches(t, e, "", "a")
 		for _, value := range []string{"1", "2"} {
-			_, err := e.Transactions.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
+			_, err := e.Writes.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
 				Tenant: cluster.Tenant,
 				Key:    "a",
 				Level:  coord.All,

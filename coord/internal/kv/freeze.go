@@ -15,7 +15,7 @@ func obeysFreeze(r *protocol.UpdateRequest) bool {
 	return !r.Request.Locking && !r.Request.IgnoresFreeze && !coord.IsInternalKey(r.Request.Key)
 }
 
-// refuseCovered returns coord.ErrBecameUnique if only transactions may write a key. Package unique has let the write
+// refuseCovered returns coord.ErrBecameUnique if only transactions may write a key. Package write has let the write
 // pass, but before it had its cluster.Permit, and so perhaps by outdated definitions.
 func (x *Executor) refuseCovered(tenant, key, idempotencyKey string, stamp coord.Stamp) error {
 	t := &x.cluster.View().Topology

@@ -60,7 +60,7 @@
 // the role of a completion record in RIFL (Lee et al., "Implementing Linearizability at Large Scale and Low
 // Latency", 2015).
 //
-// A put with a stamp needs no record, because its request names the version. Package single has those rules.
+// A put with a stamp needs no record, because its request names the version. Package write has those rules.
 //
 // # Locks
 //

@@ -168,7 +168,8 @@ func (g *Gathering) chooseVersions(now Instant) {
 
 		if draft.sendsNewVersion() {
 			// The slice has room for all keys, so its elements do not move.
-			g.versions.Keys = append(g.versions.Keys, coord.RoundKey{Token: w.Token, Key: draft.key, Version: draft.version})
+			key := coord.RoundKey{Token: w.Token, Key: w.Request.Key, Version: draft.version}
+			g.versions.Keys = append(g.versions.Keys, key)
 			w.Sent = &g.versions.Keys[len(g.sent)].Version
 			g.sent = append(g.sent, w)
 		}

@@ -5,7 +5,7 @@ import "github.com/pairdb/coordinator/coord"
 // A write with a coord.NamedVersion is one attempt of a stamped put, whose other attempts have the same version.
 //
 // The invariant: a named version is sent only after a majority has shown nothing above it, and the write never proposes
-// it under another ballot. A write that cannot keep to that fails with coord.ErrOutbid. Package single then goes on.
+// it under another ballot. A write that cannot keep to that fails with coord.ErrOutbid. Package write then goes on.
 
 // sendNamed continues a write with a named version, once the replicas' versions are known.
 func (w *Write) sendNamed(now Instant, fx *Effects) {

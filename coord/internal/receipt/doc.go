@@ -25,7 +25,7 @@
 // Latency", 2015).
 //
 // The price of records that are keys is that a write with an idempotency key takes three round trips instead of two,
-// and a conditional write five. A write with a stamp avoids that (see package single).
+// and a conditional write five. A write with a stamp avoids that (see package write).
 //
 // The command "make test PART=receipt" tests this package.
 package receipt

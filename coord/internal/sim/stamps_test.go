@@ -11,7 +11,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// This file takes the place of package single. The plain write, the question and the transaction of a stamped put are
+// This file takes the place of package write. The plain write, the question and the transaction of a stamped put are
 // the product's state machines. A transaction is a multi-key round, which it shares with changes of other keys, or else
 // an update, which stands for a lock and its unlock. Its receipt is atomic.
 //

@@ -161,7 +161,7 @@ func (d *declaration) flagOnceBuilt(ctx context.Context) (err error) {
 // waits one more write timeout, because a transaction may have searched just before the last of those writes.
 func (d *declaration) outwaitEarlierWrites(ctx context.Context) error {
 	tenants := d.Enforcer.Cluster.Tenants
-	left := tenants.PermitLife() + d.Enforcer.Single.WriteTimeout - d.cursor.Waited
+	left := tenants.PermitLife() + d.Enforcer.WriteTimeout - d.cursor.Waited
 	if left <= 0 || d.cursor.Unrepaired != nil || (tenants.Alone(ctx) && d.Enforcer.idle()) {
 		return d.repairNextPart(ctx)
 	}

@@ -1,4 +1,4 @@
-// Package unique enforces unique indexes. Every write of a client passes through its Enforcer.
+// Package unique enforces unique indexes. Every transaction of a client passes through its Enforcer.
 //
 // Nothing is stored for a value. A write that takes a value asks the index who has it, and a guard key shows that
 // nobody has taken it since. This is optimistic concurrency control (Kung and Robinson, "On Optimistic Methods for
@@ -10,7 +10,7 @@
 //
 // # Writes
 //
-//  1. Every write of a covered key is a transaction (key.go, package single). Package kv refuses any other.
+//  1. Every write of a covered key is a transaction (package write). Package kv refuses any other.
 //  2. A search reads the value's guard at quorum, and only then queries the index (search.go). Package txn
 //     unlocks a guard after the other keys of its commit. So the query need not wait for locked keys, except for those
 //     whose stored version has the value (but see sweep.go). Concurrent searches share a query (shared.go).
@@ -31,8 +31,8 @@
 // transaction runs again once it has them. Only a run refuses, because only a run has seen that no receipt exists.
 // See inputs.go for a function that takes other values in each run.
 //
-// A write remembers its idempotency key in another place once its key gains or loses the flag. See retry.go for how
-// a retry is recognized all the same.
+// A write remembers its idempotency key in another place once its key gains or loses the flag. Package write
+// recognizes a retry all the same.
 //
 // The price is in round trips. If the keys have the same replicas, a write that keeps its values takes 2, an insert 5,
 // a delete 6, and a changed value 11. Otherwise they take 6, 14, 6 and 12.

@@ -9,26 +9,17 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/query"
-	"github.com/pairdb/coordinator/coord/internal/single"
 	"github.com/pairdb/coordinator/coord/internal/txn"
 	"github.com/pairdb/coordinator/coord/term"
 )
 
-// Enforcer is a txn.Manager whose writes obey the unique indexes. It is safe for concurrent use, and must not be
+// Enforcer is a txn.Manager whose transactions obey the unique indexes. It is safe for concurrent use, and must not be
 // copied. All exported fields are required.
 type Enforcer struct {
 	*txn.Manager
-	Cluster *cluster.Cluster
-	Queries *query.Runner
-	// Single runs the writes of one key, with this Enforcer's Transact.
-	Single         *single.Writer
-	IdempotencyTTL time.Duration
-	// ReserveRecord is storename.Selector.Reserve.
-	ReserveRecord func(
-		context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration,
-	) (coord.IdempotencyRecord, coord.Idempotency, error)
-	// PeekRecord is receipt.Store.Peek.
-	PeekRecord func(context.Context, *coord.IdempotentRequest) (coord.IdempotencyRecord, error)
+	Cluster      *cluster.Cluster
+	Queries      *query.Runner
+	WriteTimeout time.Duration
 
 	running atomic.Int64 // running counts the calls of Transact.
 	sweeps  sweeps
@@ -45,7 +36,7 @@ func (e *Enforcer) Transact(
 	t := &transaction{enforcer: e, ctx: ctx, meter: m, tenant: req.Tenant, function: req.Run}
 	t.ranges = req.Ranges
 	req.Run = t.run
-	req.MayLack = slices.ContainsFunc(req.Writes, func(key string) bool { return e.covers(req.Tenant, key) })
+	req.MayLack = slices.ContainsFunc(req.Writes, func(key string) bool { return e.Covers(req.Tenant, key) })
 	if req.MayLack {
 		req.HeadSuffices = nil // The old value shows what a change frees.
 	}
@@ -55,6 +46,7 @@ func (e *Enforcer) Transact(
 // indexes returns the newest definitions. They are at least as new as the lease of any earlier cluster.Permit.
 func (e *Enforcer) indexes() []coord.Index { return e.Cluster.View().Topology.Indexes }
 
-func (e *Enforcer) covers(tenant, key string) bool {
+// Covers reports whether a unique index applies to a key, so that only transactions may write it.
+func (e *Enforcer) Covers(tenant, key string) bool {
 	return term.HasUniqueIndex(e.indexes(), tenant, key)
 }

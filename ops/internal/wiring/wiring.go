@@ -4,6 +4,9 @@
 package wiring
 
 import (
+	"context"
+
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/rpc/entry"
 	"github.com/pairdb/coordinator/rpc/entry/admin"
@@ -12,8 +15,8 @@ import (
 // Gate returns the parts of e that execute the requests of applications.
 func Gate(e *engine.Coordinator) *entry.Engine {
 	return &entry.Engine{
-		StartWrite: e.Transactions.StartWrite, Transactions: e.Transactions, Tenants: e.Tenants, Keys: e.Keys,
-		Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, Now: e.Cluster.Clock.Wall,
+		StartWrite: e.Writes.StartWrite, Transactions: transactions{e.Transactions, e}, Tenants: e.Tenants,
+		Keys: e.Keys, Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, Now: e.Cluster.Clock.Wall,
 		StampTime: e.StampTime, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
 		Conflict: e.HotKeys.Conflict, Hot: e.HotKeys.Hot, Topology: e.KnownTopology,
 		Records:       e.Cluster.Catalog(),
@@ -23,6 +26,18 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 		PageSecret:    e.PageSecret,
 		ConfirmTokens: e.Tenants.ConfirmTokens, Dormant: e.Cluster.Dormant,
 	}
+}
+
+// transactions sends the gate's updates of one key through the engine's door for writes.
+type transactions struct {
+	entry.Transactions
+	engine *engine.Coordinator
+}
+
+func (t transactions) StartUpdate(
+	ctx context.Context, m coord.Meter, req coord.UpdateRequest, callback func(coord.UpdateResult, error),
+) {
+	t.engine.Writes.StartUpdate(ctx, m, req, callback)
 }
 
 // Admin returns the parts of e that execute administrative requests. Updates of keys go through the argument gate,

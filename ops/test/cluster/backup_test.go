@@ -582,7 +582,7 @@ func TestBackup_TypesAndDatabasesSurvive(t *testing.T) {
 		for key, kind := range map[string]coord.ValueType{
 			hinted: coord.TypeHash, repaired: coord.TypeList, "replaced": coord.TypeSet,
 		} {
-			_, err := e.Transactions.Update(ctx, coord.Free{}, coord.UpdateRequest{
+			_, err := e.Writes.Update(ctx, coord.Free{}, coord.UpdateRequest{
 				Tenant: cluster.Tenant, Key: key, Update: func(coord.State, time.Time) (coord.Mutation, any) {
 					return coord.Mutation{Kind: coord.MutationSet, Value: []byte("members"), Type: kind}, nil
 				},

@@ -82,7 +82,7 @@ func WriteTogether(e *engine.Coordinator, requests []coord.WriteRequest) []error
 	for i, req := range requests {
 		req.More = i < len(requests)-1
 		waiters[i].done = make(chan error, 1)
-		e.Transactions.StartWrite(context.Background(), coord.Free{}, req, &waiters[i])
+		e.Writes.StartWrite(context.Background(), coord.Free{}, req, &waiters[i])
 	}
 	errs := make([]error, len(requests))
 	for i := range waiters {

@@ -209,7 +209,7 @@ func TestKV_SplitVoteIsNotLeftToASlowDisk(t *testing.T) {
 		rival.Version.Writer = coord.Writer{ID: "elsewhere", Incarnation: 1}
 		doDirectly(c, held, rival)
 
-		_, err := c.Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := c.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: "k",
 			Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationDelete}, nil

@@ -25,7 +25,7 @@ func expiryBetweenClocks(c *cluster.Cluster, keys ...string) (fast, slow *engine
 	session := coord.Mutation{Kind: coord.MutationSet, Value: []byte(`{"user":"ada"}`)}
 	session.Expires = time.Now().Add(10 * time.Second).UnixNano()
 	for _, key := range keys {
-		_, err := slow.Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := slow.Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: key,
 			Update: func(coord.State, time.Time) (coord.Mutation, any) { return session, nil },
 		})

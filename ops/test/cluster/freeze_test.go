@@ -41,7 +41,7 @@ func writeEachWay(c *cluster.Cluster, e *engine.Coordinator, key, id string) []e
 	_, written := e.KV.Write(c.Context(), coord.Free{}, coord.WriteRequest{
 		Tenant: cluster.Tenant, Key: key, Value: []byte("write"), IdempotencyKey: named("write"),
 	})
-	_, updated := e.Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+	_, updated := e.Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: key, IdempotencyKey: named("update"), Encode: encode, Decode: decode,
 		Update: func(coord.State, time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("update")}, nil
@@ -225,7 +225,7 @@ func TestCluster_FreezeConfirmsNoRetryThatWasPassedOver(t *testing.T) {
 		n3.Intercept(n3.Store())
 
 		n1.SetReach(cluster.Rejected)
-		_, err = c.Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err = c.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("created")}, nil
 			},
@@ -402,7 +402,7 @@ func TestBackup_FreezeAndUndoUnderTransfers(t *testing.T) {
 			})
 		}
 		service := admin.New(nil, func() *admin.Engine {
-			return &admin.Engine{StartUpdate: e.Transactions.StartUpdate}
+			return &admin.Engine{StartUpdate: e.Writes.StartUpdate}
 		})
 		_, err := service.UndoChanges(ctx, req)
 		c.Must(err)

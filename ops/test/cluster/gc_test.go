@@ -152,7 +152,7 @@ func putFor(c *cluster.Cluster, key string, value []byte, ttl time.Duration) err
 
 // acquire returns the fencing token, or 0 if another holder has the lease.
 func acquire(c *cluster.Cluster, name, holder string, ttl time.Duration) int64 {
-	result, err := c.Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+	result, err := c.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: name, Lease: true, NeedsValue: true, Update: coord.AcquireLease(holder, "", ttl),
 	})
 	c.Must(err)
@@ -235,7 +235,7 @@ var strippedIsNeverEmpty = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			c.Must(err)
 			expect(c, "bytes that a read finds", len(got.Value), len(value))
 		}
-		_, err = c.Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err = c.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: key, NeedsValue: true,
 			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 				if found.Exists {

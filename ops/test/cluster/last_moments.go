@@ -84,7 +84,7 @@ func lookByListing(ctx context.Context, e *engine.Coordinator, key string) (bool
 }
 
 func lookByUpdate(ctx context.Context, e *engine.Coordinator, key string) (bool, error) {
-	result, err := e.Transactions.Update(ctx, coord.Free{}, coord.UpdateRequest{
+	result, err := e.Writes.Update(ctx, coord.Free{}, coord.UpdateRequest{
 		Tenant: Tenant, Key: key,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) { return coord.Mutation{}, found.Exists },
 	})

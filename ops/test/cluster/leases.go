@@ -53,7 +53,7 @@ func Leases(clients int) Workload {
 // updateLease returns the fencing token, or 0 if the request failed or was rejected.
 func (c *Cluster) updateLease(f coord.UpdateFunc) (token int64, a attempt) {
 	a = c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-		result, err := e.Transactions.Update(ctx, coord.Free{}, coord.UpdateRequest{
+		result, err := e.Writes.Update(ctx, coord.Free{}, coord.UpdateRequest{
 			Tenant: Tenant, Key: "lease", Lease: true, NeedsValue: true, Update: f,
 		})
 		if err != nil {

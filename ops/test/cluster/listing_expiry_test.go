@@ -79,7 +79,7 @@ func (n callsForK) Do(call *coord.Call) {
 
 // updateAnotherKey makes the nodes promise a ballot for a key without the prefix "k".
 func updateAnotherKey(c *cluster.Cluster) {
-	_, err := c.Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+	_, err := c.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: "other", Update: func(coord.State, time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
 		},

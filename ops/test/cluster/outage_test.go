@@ -180,7 +180,7 @@ func updateOf(key string) coord.UpdateRequest {
 }
 
 func sendUpdate(ctx context.Context, e *engine.Coordinator, key string) error {
-	_, err := e.Transactions.Update(ctx, coord.Free{}, updateOf(key))
+	_, err := e.Writes.Update(ctx, coord.Free{}, updateOf(key))
 	return err
 }
 
@@ -390,7 +390,7 @@ func TestKV_UpdatesPassThoseThatWaitForTheIdempotencyStore(t *testing.T) {
 				req := updateOf("k")
 				req.IdempotencyKey = fmt.Sprint(i)
 				for range 2 { // the call that has vanished fails
-					if _, err := co.Engine().Transactions.Update(c.Context(), coord.Free{}, req); err == nil {
+					if _, err := co.Engine().Writes.Update(c.Context(), coord.Free{}, req); err == nil {
 						applied.Add(1)
 						return
 					}
@@ -598,7 +598,7 @@ func TestKV_RetryLearnsItsOutcomeOrIsToldToStop(t *testing.T) {
 	} {
 		t.Run(name, scenario{cluster.Config{}, func(c *cluster.Cluster) {
 			increment := func(co *cluster.Coordinator, id string) error {
-				_, err := co.Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+				_, err := co.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 					Tenant: cluster.Tenant, Key: "k", NeedsValue: true, IdempotencyKey: id,
 					Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 						return coord.Mutation{Kind: coord.MutationSet, Value: fmt.Appendf(nil, "%s+", found.Value)}, nil

@@ -118,7 +118,7 @@ func (b *bankRestores) deposit() {
 	defer cancel()
 	co := c.Coordinators[c.Rand.IntN(len(c.Coordinators))]
 	err := co.Call(ctx, func(ctx context.Context, e *engine.Coordinator) error {
-		_, err := e.Transactions.Update(ctx, coord.Free{}, req)
+		_, err := e.Writes.Update(ctx, coord.Free{}, req)
 		return err
 	})
 

@@ -105,7 +105,7 @@ var prepareSeesUnsyncedWrite = scenario{cluster.Config{Nodes: 1, ReplicationFact
 		write(0, "other") // occupies the disk
 		write(1, key)
 		requests.Go(func() {
-			_, errs[2] = e.Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+			_, errs[2] = e.Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 				Tenant: cluster.Tenant, Key: key, NeedsValue: true,
 				Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 					return coord.Mutation{Kind: coord.MutationSet, Value: fmt.Appendf(nil, "%s+", found.Value)}, nil
@@ -177,7 +177,7 @@ var keyedRequests = map[string]func(c *cluster.Cluster, e *engine.Coordinator) e
 		return err
 	},
 	"update": func(c *cluster.Cluster, e *engine.Coordinator) error {
-		_, err := e.Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := e.Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: "k", IdempotencyKey: "id",
 			Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil

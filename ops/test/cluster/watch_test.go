@@ -46,7 +46,7 @@ func currentToken(c *cluster.Cluster) []byte { return watchUntil(c, nil, "it has
 
 var watchSeesUpdates = scenario{cluster.Config{}, func(c *cluster.Cluster) {
 	token := currentToken(c)
-	_, err := c.Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+	_, err := c.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}, nil
 		},
@@ -303,7 +303,7 @@ func renewOnlyOnN3(c *cluster.Cluster) {
 	n2 := c.Node("n2")
 	n1.Intercept(noProposals{n1.Store()})
 	n2.Intercept(noProposals{n2.Store()})
-	_, err := c.Coordinators[1].Engine().Transactions.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
+	_, err := c.Coordinators[1].Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: "k", Update: func(coord.State, time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationSet, Value: []byte("renewed")}, nil
 		},

@@ -136,7 +136,7 @@ func (c *Cluster) writeBeacon(key string) {
 	expires := time.Now().Add(beaconTTL)
 	set := func(value string, expires int64, when func(coord.State) bool) {
 		c.send(false, func(ctx context.Context, e *engine.Coordinator) error {
-			_, err := e.Transactions.Update(ctx, coord.Free{}, coord.UpdateRequest{
+			_, err := e.Writes.Update(ctx, coord.Free{}, coord.UpdateRequest{
 				Tenant: Tenant, Key: key, Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 					if !when(found) {
 						return coord.Mutation{}, nil

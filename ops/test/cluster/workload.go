@@ -215,7 +215,7 @@ func (c *Cluster) update(key, id string, f func(found string) (coord.Mutation, s
 	responded := false
 	req.Stamp = c.stamp(req.IdempotencyKey)
 	a = c.send(req.IdempotencyKey != "", c.recorded(req.Stamp, func(ctx context.Context, e *engine.Coordinator) error {
-		result, err := e.Transactions.Update(ctx, coord.Free{}, req)
+		result, err := e.Writes.Update(ctx, coord.Free{}, req)
 		if err != nil {
 			return err
 		}
@@ -260,7 +260,7 @@ func WriteAsClient(ctx context.Context, e *engine.Coordinator, req coord.WriteRe
 // AttemptWrite is WriteAsClient with the result.
 func AttemptWrite(ctx context.Context, e *engine.Coordinator, req coord.WriteRequest) (coord.WriteResult, error) {
 	w := &writeWaiter{done: make(chan error, 1)}
-	e.Transactions.StartWrite(ctx, coord.Free{}, req, w)
+	e.Writes.StartWrite(ctx, coord.Free{}, req, w)
 	err := <-w.done
 	return w.result, err
 }

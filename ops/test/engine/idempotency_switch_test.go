@@ -109,7 +109,7 @@ func (s *site) restart(i int, places string) {
 // add appends "+" to the key id through coordinator i, with id as the idempotency key.
 func (s *site) add(i int, id string) error {
 	return s.Coordinators[i].Call(s.Context(), func(ctx context.Context, e *engine.Coordinator) error {
-		_, err := e.Transactions.Update(ctx, coord.Free{}, coord.UpdateRequest{
+		_, err := e.Writes.Update(ctx, coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: id, NeedsValue: true, IdempotencyKey: id,
 			Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Value: fmt.Appendf(nil, "%s+", found.Value)}, nil

@@ -106,7 +106,7 @@ var lockScenarios = []scenario{
 		w.expectFailure("the first try", w.b.update(req), coord.ErrContention, coord.NotApplied)
 		req.Deadline = time.Time{}
 		for _, duplicate := range []bool{false, true} {
-			result, err := w.b.Engine().Transactions.Update(w.Context(), coord.Free{}, req)
+			result, err := w.b.Engine().Writes.Update(w.Context(), coord.Free{}, req)
 			expect(w, "the retry", fmt.Sprint(result.Response, result.Duplicate, err), fmt.Sprint("10", duplicate, nil))
 		}
 		w.expectValues(values{"x": "10+"})

@@ -14,10 +14,10 @@ import (
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
 )
 
-// These scenarios follow the rules of package single, on three nodes. A put gives the key k the value "put", and
+// These scenarios follow the rules of package write, on three nodes. A put gives the key k the value "put", and
 // another client's plain write gives it "later".
 
-func TestSingle_Scenarios(t *testing.T) {
+func TestWrite_Scenarios(t *testing.T) {
 	t.Parallel()
 	for _, s := range slices.Concat(namedScenarios, namedRoundScenarios) {
 		s.run(t, s.name, inOneRound)
@@ -382,7 +382,7 @@ var namedRoundScenarios = []scenario{
 	}},
 }
 
-func TestSingle_ConditionalWriteTakesOneRoundInALargeCluster(t *testing.T) {
+func TestWrite_ConditionalWriteTakesOneRoundInALargeCluster(t *testing.T) {
 	t.Parallel()
 	s := scenario{name: withStamps, script: func(w *world) {
 		for i := range 20 {
@@ -393,7 +393,7 @@ func TestSingle_ConditionalWriteTakesOneRoundInALargeCluster(t *testing.T) {
 	s.run(t, "four nodes", asInProduction)
 }
 
-func TestSingle_ConcurrentPutsAreReported(t *testing.T) {
+func TestWrite_ConcurrentPutsAreReported(t *testing.T) {
 	t.Parallel()
 	s := scenario{name: withStamps, script: func(w *world) {
 		var conflicts atomic.Int64
@@ -441,7 +441,7 @@ func (s *side) mustSend(req coord.WriteRequest) coord.WriteResult {
 }
 
 func (s *side) mustChange(req coord.UpdateRequest) coord.UpdateResult {
-	result, err := s.Engine().Transactions.Update(s.w.Context(), coord.Free{}, req)
+	result, err := s.Engine().Writes.Update(s.w.Context(), coord.Free{}, req)
 	expect(s.w, "the error of the conditional write", err, nil)
 	return result
 }

@@ -9,14 +9,14 @@ import (
 )
 
 // With locks, the receipt is written before the unlock stores the version that a write returns.
-func TestSingle_VersionsOfCommitsWithLocks(t *testing.T) {
+func TestWrite_VersionsOfCommitsWithLocks(t *testing.T) {
 	t.Parallel()
 	for _, s := range lockedVersionScenarios {
 		s.run(t, s.name, withLocksOnThreeNodes)
 	}
 }
 
-func TestSingle_LocksReportTheStoredVersionUntilTheUpgradeIsFinished(t *testing.T) {
+func TestWrite_LocksReportTheStoredVersionUntilTheUpgradeIsFinished(t *testing.T) {
 	t.Parallel()
 	cluster.Run(t, cluster.Config{BeforeUpgrade: true, AlwaysLock: true, Stamps: true}, func(c *cluster.Cluster) {
 		versions := make(chan coord.ChangeID, 2)
@@ -25,7 +25,7 @@ func TestSingle_LocksReportTheStoredVersionUntilTheUpgradeIsFinished(t *testing.
 		_, err := c.Engine().Transactions.Transact(c.Context(), coord.Free{}, req)
 		c.Must(err)
 
-		c.Engine().Transactions.StartUpdate(c.Context(), coord.Free{}, stampedAppend("y"),
+		c.Engine().Writes.StartUpdate(c.Context(), coord.Free{}, stampedAppend("y"),
 			func(result coord.UpdateResult, _ error) { versions <- result.Change })
 		reported := map[coord.ChangeID]bool{<-versions: true, <-versions: true}
 		for _, key := range []string{"x", "y"} {

@@ -86,7 +86,7 @@ func (q *quietCluster) watch(ctx context.Context, e *engine.Coordinator) {
 const leaseTTL = 3 * time.Minute
 
 func (q *quietCluster) updateLease(f coord.UpdateFunc) coord.UpdateResult {
-	result, err := q.Engine().Transactions.Update(q.Context(), coord.Free{}, coord.UpdateRequest{
+	result, err := q.Engine().Writes.Update(q.Context(), coord.Free{}, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: "leader", Lease: true, NeedsValue: true, Update: f,
 	})
 	q.Must(err)

@@ -232,7 +232,7 @@ var rangeScenarios = []scenario{
 // lease changes the lease "job", and returns the token if the change begins a lease.
 func (s *side) lease(update coord.UpdateFunc) int64 {
 	req := coord.UpdateRequest{Tenant: cluster.Tenant, Key: "job", Lease: true, Update: update}
-	result, err := s.Engine().Transactions.Update(s.w.Context(), coord.Free{}, req)
+	result, err := s.Engine().Writes.Update(s.w.Context(), coord.Free{}, req)
 	expect(s.w, "the error of the lease", err, nil)
 	return result.Change.Timestamp
 }

@@ -230,7 +230,7 @@ var keyedRequests = map[string]func(s *side, key string) (bool, error){
 		return result.Duplicate, err
 	},
 	"conditional write": func(s *side, key string) (bool, error) {
-		result, err := s.Engine().Transactions.Update(s.w.Context(), coord.Free{}, appendingOnce(key))
+		result, err := s.Engine().Writes.Update(s.w.Context(), coord.Free{}, appendingOnce(key))
 		return result.Duplicate, err
 	},
 	"transaction": func(s *side, key string) (bool, error) {

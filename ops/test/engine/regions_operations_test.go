@@ -61,7 +61,7 @@ func write(level coord.Level) func(regionalRequest) error {
 }
 
 func writeIfAbsent(r regionalRequest) error {
-	_, err := r.engine.Transactions.Update(r.ctx, coord.Free{}, coord.UpdateRequest{
+	_, err := r.engine.Writes.Update(r.ctx, coord.Free{}, coord.UpdateRequest{
 		Tenant: cluster.Tenant, Key: r.key, IdempotencyKey: r.idempotencyKey,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			if found.Exists {

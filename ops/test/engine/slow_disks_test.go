@@ -157,7 +157,7 @@ func stampedAppend(key string) coord.UpdateRequest {
 }
 
 // The writers share no key. Their only rival is the repair of replicas, which now and then wants a key too.
-func TestSingle_SlowDisksAndAnotherFaultLeaveNoWriteInDoubt(t *testing.T) {
+func TestWrite_SlowDisksAndAnotherFaultLeaveNoWriteInDoubt(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	for name, fault := range map[string]func(*cluster.Node){
@@ -208,7 +208,7 @@ func TestHorizon_CoordinatorsShareTheCommitsOfANode(t *testing.T) {
 	t.Parallel()
 	cluster.Run(t, cluster.Config{Seed: 1, Coordinators: 3, Stamps: true}, func(c *cluster.Cluster) {
 		const passes, pass = 4, 5 * time.Second
-		_, err := c.Engine().Transactions.Update(c.Context(), coord.Free{}, stampedAppend("x"))
+		_, err := c.Engine().Writes.Update(c.Context(), coord.Free{}, stampedAppend("x"))
 		c.Must(err)
 		time.Sleep(2 * pass)
 

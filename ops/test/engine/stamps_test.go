@@ -270,7 +270,7 @@ var stampedRequests = map[string]func(s *side, key string, stamp coord.Stamp) (d
 	"conditional write": func(s *side, key string, stamp coord.Stamp) (bool, error) {
 		req := appendingOnce(key)
 		req.Stamp = stamp
-		result, err := s.Engine().Transactions.Update(s.w.Context(), coord.Free{}, req)
+		result, err := s.Engine().Writes.Update(s.w.Context(), coord.Free{}, req)
 		return result.Duplicate, err
 	},
 	"transaction that locks late": func(s *side, key string, stamp coord.Stamp) (bool, error) {

@@ -243,7 +243,7 @@ func appending(key string) coord.UpdateRequest {
 }
 
 func (s *side) update(req coord.UpdateRequest) error {
-	_, err := s.Engine().Transactions.Update(s.w.Context(), coord.Free{}, req)
+	_, err := s.Engine().Writes.Update(s.w.Context(), coord.Free{}, req)
 	return err
 }
 

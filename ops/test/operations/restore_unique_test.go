@@ -99,7 +99,7 @@ func TestBackup_DuplicatesKeepATenantClosed(t *testing.T) {
 		s.expectText("result", s.restores(merge, store), "1 duplicate")
 		s.expect("read", s.read("shop", "user/1"), tenantClosed)
 
-		_, err := s.Engine().Transactions.Update(s.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := s.Engine().Writes.Update(s.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: "shop", Key: "user/2", Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationDelete}, nil
 			},

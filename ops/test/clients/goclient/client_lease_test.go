@@ -57,7 +57,7 @@ func TestLeaseIsRenewed(t *testing.T) {
 // dropLease deletes the record of a lease behind its holder's back, and reports whether there was one.
 func dropLease(t *testing.T, e *engine, name string) (held bool) {
 	t.Helper()
-	result, err := e.Coordinator.Transactions.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
+	result, err := e.Coordinator.Writes.Update(t.Context(), coord.Free{}, coord.UpdateRequest{
 		Tenant: e.tenant, Key: name, Lease: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			return coord.Mutation{Kind: coord.MutationDelete}, found.Exists

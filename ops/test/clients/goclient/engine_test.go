@@ -120,7 +120,7 @@ func (e *engine) Update(ctx context.Context, meter coord.Meter, r coord.UpdateRe
 		return coord.UpdateResult{}, err
 	}
 	r.Tenant = e.tenant
-	result, err := e.Coordinator.Transactions.Update(ctx, meter, r)
+	result, err := e.Coordinator.Writes.Update(ctx, meter, r)
 	if err != nil {
 		return result, err
 	}

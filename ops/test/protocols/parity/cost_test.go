@@ -124,7 +124,7 @@ func (s *scale) weigh(run func()) cost {
 func (s *scale) store(kind coord.ValueType, value []byte, keys ...string) {
 	expires := time.Now().Add(time.Hour).UnixNano()
 	for _, key := range keys {
-		_, err := s.Engine().Transactions.Update(s.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := s.Engine().Writes.Update(s.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: key, Level: coord.All,
 			Update: func(coord.State, time.Time) (coord.Mutation, any) {
 				return coord.Mutation{Kind: coord.MutationSet, Type: kind, Value: value, Expires: expires}, nil

@@ -62,7 +62,7 @@ func TestWritesOfOneMessageShareTheirCalls(t *testing.T) {
 				node := &gatheredVersions{Replica: s.Nodes()[0].Store()}
 				s.Nodes()[0].Intercept(node)
 				send(s, c)
-				s.Until("the node has got all versions in shared calls", func() bool { return node.count.Load() == writes })
+				s.Until("all versions have come in shared calls", func() bool { return node.count.Load() == writes })
 				s.expectValue(job(writes-1), "v")
 			})
 		})

@@ -337,7 +337,7 @@ func TestMSetAtTheQuotaIsAllOrNothing(t *testing.T) {
 
 func TestReceiptsOfAnOlderVersionDoNotCount(t *testing.T) {
 	withQuota(t, func(r renter) {
-		_, err := r.Engine().Transactions.Update(r.Context(), coord.Free{}, coord.UpdateRequest{
+		_, err := r.Engine().Writes.Update(r.Context(), coord.Free{}, coord.UpdateRequest{
 			Tenant: cluster.Tenant, Key: coord.ReceiptKey("old"),
 			Update: func(_ coord.State, now time.Time) (coord.Mutation, any) {
 				return coord.Mutation{

@@ -1,4 +1,4 @@
-package single
+package write
 
 import (
 	"context"
@@ -51,9 +51,9 @@ type put struct {
 	answer coord.Fate // answer is what the replicas have said of the version, if they were asked. It stays true.
 }
 
-// StartPut starts a put or delete for whose stamp coord.Topology.NamesVersions holds, and returns at once. Its value
+// startPut starts a put or delete for whose stamp coord.Topology.NamesVersions holds, and returns at once. Its value
 // has at most MaxPutBytes. covered is as in Write. The waiter receives what kv.Executor.StartWrite gives.
-func (x *Writer) StartPut(ctx context.Context, m coord.Meter, req coord.WriteRequest, covered bool, w coord.Waiter) {
+func (x *Writer) startPut(ctx context.Context, m coord.Meter, req coord.WriteRequest, covered bool, w coord.Waiter) {
 	if err := x.AdmitStamp(req.Stamp); err != nil {
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
@@ -96,14 +96,14 @@ func (p *put) start() {
 		plain.Named = p.version
 		plain.Level = p.x.levelOf(plain.Level)
 		p.req.Trace = nil // A trace has one operation.
-		p.x.StartPlainWrite(p.ctx, p.meter, plain, p)
+		p.x.Keys.StartWrite(p.ctx, p.meter, plain, p)
 	}
 }
 
 // startAfter starts the attempt after a pause, unless its deadline comes first.
 func (p *put) startAfter(pause time.Duration) {
 	defer panics.Handle(p.x.Cluster.ReportPanic) // Only the waiter can panic here.
-	ctx, cancel := context.WithDeadline(p.ctx, p.x.Deadline(p.req.Deadline))
+	ctx, cancel := context.WithDeadline(p.ctx, p.x.deadline(p.req.Deadline))
 	defer cancel()
 	if slept := backoff.Sleep(ctx, pause); !slept {
 		p.Waiter.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, cluster.AbandonError(ctx)))
@@ -141,7 +141,7 @@ func (p *put) transact() {
 	if err != nil && p.sent {
 		err = inDoubt(err)
 	}
-	p.Waiter.Written(WriteResult(&result), err)
+	p.Waiter.Written(writeResult(&result), err)
 }
 
 // run runs the put's transaction, and again after the question if it needs the answer.
@@ -151,13 +151,13 @@ func (p *put) run() (coord.UpdateResult, error) {
 		return coord.UpdateResult{}, coord.Failed(coord.NotApplied, err)
 	}
 
-	w := AsUpdate(p.meter, &p.req)
+	w := asUpdate(p.meter, &p.req)
 	w.Covered = p.covered
 	w.Stamped = true
 	w.put = p
 	w.Above = p.version.Floor()
 
-	result, err := p.x.Run(p.ctx, w)
+	result, err := p.x.run(p.ctx, w)
 	if !errors.Is(err, errMustAsk) {
 		return result, err
 	}
@@ -165,7 +165,7 @@ func (p *put) run() (coord.UpdateResult, error) {
 		return coord.UpdateResult{}, err
 	}
 	w.Trace = nil
-	return p.x.Run(p.ctx, w)
+	return p.x.run(p.ctx, w)
 }
 
 // judge returns the outcome of a put whose version has taken effect, given the key's committed state. Without an
@@ -203,7 +203,7 @@ func (p *put) isUndone(o *outcome, undone *coord.UndonePeriods, now time.Time) b
 // ask learns from a majority whether it has admitted the version. The key has a higher plain write, so the promises of
 // that majority keep out the version and its descendants from now on.
 func (p *put) ask() error {
-	result, err := p.x.PlainUpdate(p.ctx, p.meter, coord.UpdateRequest{
+	result, err := p.x.Transactions.Update(p.ctx, p.meter, coord.UpdateRequest{
 		Tenant: p.req.Tenant, Key: p.req.Key, Level: coord.Quorum, Deadline: p.req.Deadline,
 		Asks: p.version, Locking: true, Update: keep,
 	})

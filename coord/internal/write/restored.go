@@ -1,4 +1,4 @@
-package unique
+package write
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/internal/single"
 )
 
 // A restore brings the records and receipts of a tenant whose keys may have had other unique indexes. So while those
@@ -15,33 +14,33 @@ import (
 // tenant was closed while they arrived. Backups have nothing of requests with a stamp.
 
 // mayBeRestored reports whether a restore may have brought the record or the receipt of a request. It does not wait.
-func (e *Enforcer) mayBeRestored(tenantID string) bool {
-	tenant, known := e.Cluster.Tenants.Peek(tenantID)
-	return !known || tenant.MayHaveRestoredRecords(time.Now(), e.IdempotencyTTL)
+func (x *Writer) mayBeRestored(tenantID string) bool {
+	tenant, known := x.Cluster.Tenants.Peek(tenantID)
+	return !known || tenant.MayHaveRestoredRecords(time.Now(), x.IdempotencyTTL)
 }
 
 // usesReceipt reports whether a write with an idempotency key must run as a transaction. It may set w.Rejection.
-func (e *Enforcer) usesReceipt(ctx context.Context, w *single.Write, deadline time.Time) (bool, error) {
+func (x *Writer) usesReceipt(ctx context.Context, w *Write, deadline time.Time) (bool, error) {
 	// Without a lease, the definitions could be of any age.
-	permit, err := e.Cluster.Tenants.AwaitPermit(ctx, w.Tenant, coord.Quorum, deadline)
+	permit, err := x.Cluster.Tenants.AwaitPermit(ctx, w.Tenant, coord.Quorum, deadline)
 	if err != nil {
 		return false, err
 	}
-	chosen, err := e.choosesReceipt(ctx, w, &permit, deadline)
-	if err != nil || w.Stamp != 0 || !permit.Tenant.MayHaveRestoredRecords(time.Now(), e.IdempotencyTTL) {
+	chosen, err := x.choosesReceipt(ctx, w, &permit, deadline)
+	if err != nil || w.Stamp != 0 || !permit.Tenant.MayHaveRestoredRecords(time.Now(), x.IdempotencyTTL) {
 		return chosen, err
 	}
 
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if chosen {
-		record, err := e.PeekRecord(ctx, &coord.IdempotentRequest{
+		record, err := x.PeekRecord(ctx, &coord.IdempotentRequest{
 			Tenant: permit.Tenant.Keyspace, Key: w.Key, IdempotencyKey: w.IdempotencyKey,
 		})
 		return record.State == 0 || record.Version.Writer.ID == sealWriter, err
 	}
-	receipt := coord.ReceiptKey(w.ReceiptName())
-	_, err = e.Read(ctx, w.Meter, coord.ReadRequest{Tenant: w.Tenant, Key: receipt, Level: coord.Quorum})
+	receipt := coord.ReceiptKey(w.receiptName())
+	_, err = x.Transactions.Read(ctx, w.Meter, coord.ReadRequest{Tenant: w.Tenant, Key: receipt, Level: coord.Quorum})
 	if errors.Is(err, coord.ErrKeyNotFound) {
 		return false, nil
 	}

@@ -1,4 +1,4 @@
-package unique
+package write
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
-	"github.com/pairdb/coordinator/coord/internal/single"
 	"github.com/pairdb/coordinator/coord/term"
 )
 
@@ -29,6 +28,8 @@ const (
 	sealWriter = "(receipt)"
 	// sealLease is for how long the reservation of a record blocks other attempts, if this coordinator dies.
 	sealLease = time.Second
+	// maxSealPause is the longest sleep between two looks at another attempt's reservation.
+	maxSealPause = 250 * time.Millisecond
 )
 
 var errUnfinishedAttempt = fmt.Errorf("%w: an earlier attempt has not finished, and the key has gained or lost a "+
@@ -38,29 +39,29 @@ var errLevelAll = fmt.Errorf("%w: consistency is all, want quorum for a write wi
 	"because the key has recently had a unique index", coord.ErrInvalidRequest)
 
 // mayHaveReceipt reports whether a write of a key that is not covered may have run as a transaction before.
-func (e *Enforcer) mayHaveReceipt(tenant, key, idempotencyKey string, stamp coord.Stamp) bool {
-	return idempotencyKey != "" && (stamp != 0 || e.hasChanged(tenant, key, stamp) || e.mayBeRestored(tenant))
+func (x *Writer) mayHaveReceipt(tenant, key, idempotencyKey string, stamp coord.Stamp) bool {
+	return idempotencyKey != "" && (stamp != 0 || x.hasChanged(tenant, key, stamp) || x.mayBeRestored(tenant))
 }
 
 // hasChanged reports whether a key has gained or lost a unique index so recently that it concerns a retry.
-func (e *Enforcer) hasChanged(tenant, key string, stamp coord.Stamp) bool {
-	changes := e.Cluster.View().Topology.UniqueChanges
-	return changes.Age(tenant, key, stamp, e.Cluster.Clock.Wall) != coord.ChangeLongAgo
+func (x *Writer) hasChanged(tenant, key string, stamp coord.Stamp) bool {
+	changes := x.Cluster.View().Topology.UniqueChanges
+	return changes.Age(tenant, key, stamp, x.Cluster.Clock.Wall) != coord.ChangeLongAgo
 }
 
 // choosesReceipt is usesReceipt for a tenant that no restore has filled.
-func (e *Enforcer) choosesReceipt(
-	ctx context.Context, w *single.Write, permit *cluster.Permit, deadline time.Time,
+func (x *Writer) choosesReceipt(
+	ctx context.Context, w *Write, permit *cluster.Permit, deadline time.Time,
 ) (bool, error) {
-	t := &e.Cluster.View().Topology
+	t := &x.Cluster.View().Topology
 	covered := term.HasUniqueIndex(t.Indexes, w.Tenant, w.Key)
-	age := t.UniqueChanges.Age(w.Tenant, w.Key, w.Stamp, e.Cluster.Clock.Wall)
+	age := t.UniqueChanges.Age(w.Tenant, w.Key, w.Stamp, x.Cluster.Clock.Wall)
 	if age == coord.ChangeLongAgo || (age == coord.ChangeFading && covered) {
 		return covered, nil
 	}
 
 	// A transaction cannot wait for all replicas. As under a unique index, only a default level is lowered silently.
-	asksForAll := w.Level == coord.All && e.Single.DefaultLevel != coord.All
+	asksForAll := w.Level == coord.All && x.DefaultLevel != coord.All
 	if age == coord.ChangeRecent && asksForAll && w.Rejection == nil {
 		w.Rejection = errLevelAll
 	}
@@ -69,7 +70,7 @@ func (e *Enforcer) choosesReceipt(
 		w.Rejection = permit.Refusal
 	}
 	// A declaration has outwaited all plain writes before its check, so no record can appear after this look.
-	checked := func(x coord.Index) bool { return x.Checked && term.Covers(&x, w.Tenant, w.Key) }
+	checked := func(i coord.Index) bool { return i.Checked && term.Covers(&i, w.Tenant, w.Key) }
 	seals := age == coord.ChangeRecent && w.Rejection == nil && !slices.ContainsFunc(t.Indexes, checked)
 
 	ctx, cancel := context.WithDeadline(ctx, deadline)
@@ -77,7 +78,7 @@ func (e *Enforcer) choosesReceipt(
 	request := coord.IdempotentRequest{
 		Tenant: permit.Tenant.Keyspace, Key: w.Key, IdempotencyKey: w.IdempotencyKey, Stamp: w.Stamp,
 	}
-	record, err := e.findRecord(ctx, request, seals)
+	record, err := x.findRecord(ctx, request, seals)
 	if record.State == 0 {
 		return age == coord.ChangeRecent, err
 	}
@@ -85,25 +86,25 @@ func (e *Enforcer) choosesReceipt(
 }
 
 // findRecord returns the record of a request, or the zero record. With seals, it stores a seal if there is none.
-func (e *Enforcer) findRecord(
+func (x *Writer) findRecord(
 	ctx context.Context, request coord.IdempotentRequest, seals bool,
 ) (coord.IdempotencyRecord, error) {
 	if request.Stamp != 0 && !seals {
-		return e.PeekRecord(ctx, &request) // If the record has been dropped, the transaction fails as too late.
+		return x.PeekRecord(ctx, &request) // If the record has been dropped, the transaction fails as too late.
 	}
 
 	var attempt coord.AttemptID
 	rand.Read(attempt[:])
 	fingerprint := coord.Fingerprint(attempt) // It matches no request, so no plain write adopts the seal's version.
-	pause := backoff.Backoff{First: time.Millisecond, Limit: maxPause}
+	pause := backoff.Backoff{First: time.Millisecond, Limit: maxSealPause}
 	for {
-		record, store, err := e.ReserveRecord(ctx, request, fingerprint, attempt, sealLease)
+		record, store, err := x.ReserveRecord(ctx, request, fingerprint, attempt, sealLease)
 		reserved := err == nil && record.State == coord.RecordReserved && record.Attempt == attempt
 		if reserved && !seals {
 			return coord.IdempotencyRecord{}, store.Release(ctx, request, attempt)
 		}
 		if reserved {
-			seal := coord.Head{Timestamp: e.Cluster.Clock.Wall().UnixNano(), Writer: coord.Writer{ID: sealWriter}}
+			seal := coord.Head{Timestamp: x.Cluster.Clock.Wall().UnixNano(), Writer: coord.Writer{ID: sealWriter}}
 			record, err = store.AssignVersion(ctx, request, fingerprint, attempt, seal, nil)
 		}
 		if err != nil || record.State >= coord.RecordAssigned {
@@ -129,12 +130,12 @@ func (plain plainWrite) run() (coord.UpdateResult, error) {
 	return result, err
 }
 
-// writePlainly is StartPlainWrite, but waits for the result.
-func (e *Enforcer) writePlainly(
+// writePlainly is kv.Executor.StartWrite, but waits for the result.
+func (x *Writer) writePlainly(
 	ctx context.Context, m coord.Meter, req coord.WriteRequest,
 ) (coord.UpdateResult, error) {
 	w := writeWaiter{done: make(chan struct{})}
-	e.Single.StartPlainWrite(ctx, m, req, &w)
+	x.Keys.StartWrite(ctx, m, req, &w)
 	<-w.done
 	r := &w.result
 	return coord.UpdateResult{

@@ -1,4 +1,4 @@
-package single
+package write
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 // maxTagBytes limits the hash tag that a receipt takes from its key.
 const maxTagBytes = 200
 
-// Write is a write of one key, which Writer.Run runs as a transaction.
+// Write is a write of one key, which Writer.run runs as a transaction.
 type Write struct {
 	coord.UpdateRequest
 	Meter     coord.Meter
@@ -34,8 +34,8 @@ type Write struct {
 	put     *put // put is nil unless the request names a version.
 }
 
-// AsUpdate returns the Write for a put or delete.
-func AsUpdate(m coord.Meter, req *coord.WriteRequest) *Write {
+// asUpdate returns the Write for a put or delete.
+func asUpdate(m coord.Meter, req *coord.WriteRequest) *Write {
 	w := &Write{Meter: m, Rejection: req.Rejection, deletes: req.Delete, blind: true}
 	w.UpdateRequest = coord.UpdateRequest{
 		Tenant: req.Tenant, Key: req.Key, Cost: len(req.Value), Deadline: req.Deadline, Trace: req.Trace,
@@ -79,10 +79,10 @@ type unstored struct{ *outcome }
 
 func (*unstored) Error() string { return "the response is not stored" }
 
-// Run runs a write as a transaction. Every error is a *coord.WriteError.
-func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, err error) {
+// run runs a write as a transaction. Every error is a *coord.WriteError.
+func (x *Writer) run(ctx context.Context, w *Write) (result coord.UpdateResult, err error) {
 	defer panics.Handle(func(fault error) { err = coord.Failed(coord.InDoubt, fault) })
-	deadline := x.Deadline(w.Deadline)
+	deadline := x.deadline(w.Deadline)
 	v, tenant, err := x.Cluster.Tenants.Await(ctx, w.Tenant, deadline)
 	if err != nil {
 		return result, coord.Failed(coord.NotApplied, err)
@@ -91,7 +91,7 @@ func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 	w.bare = !w.Stamped && v.Topology.ClusterVersion() < coord.ClusterVersion9
 	req := w.transaction(tenant.ID)
 	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) { return w.run(ctx, tenant, view) }
-	done, err := x.Transact(ctx, w.Meter, req)
+	done, err := x.Unique.Transact(ctx, w.Meter, req)
 	if ended, ok := errors.AsType[*unstored](err); ok {
 		done.Response = ended.outcome
 	} else if err != nil {
@@ -124,7 +124,7 @@ func (x *Writer) Run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 // one has made in the quota.
 func (x *Writer) awaitUnlock(ctx context.Context, w *Write, deadline time.Time) {
 	req := coord.UpdateRequest{Tenant: w.Tenant, Key: w.Key, IgnoresFreeze: true, Deadline: deadline, Update: keep}
-	_, _ = x.PlainUpdate(ctx, w.Meter, req) // The unlock does not depend on it.
+	_, _ = x.Transactions.Update(ctx, w.Meter, req) // The unlock does not depend on it.
 }
 
 // resultOf returns the result of a write whose transaction has succeeded.
@@ -149,7 +149,7 @@ func (x *Writer) levelOf(requested coord.Level) coord.Level {
 
 // reachAll returns the result of a committed write once all replicas hold that write, or a later one.
 func (x *Writer) reachAll(ctx context.Context, w *Write, result coord.UpdateResult) (coord.UpdateResult, error) {
-	all, err := x.PlainUpdate(ctx, w.Meter, coord.UpdateRequest{
+	all, err := x.Transactions.Update(ctx, w.Meter, coord.UpdateRequest{
 		Tenant: w.Tenant, Key: w.Key, Level: coord.All, IgnoresFreeze: true, Deadline: w.Deadline, Update: keep,
 	})
 	if err != nil {
@@ -185,13 +185,13 @@ func (w *Write) transaction(tenant string) coord.TransactionRequest {
 		req.HeadSuffices = func(string) bool { return true }
 	}
 	if w.IdempotencyKey != "" {
-		req.IdempotencyKey = w.ReceiptName()
+		req.IdempotencyKey = w.receiptName()
 	}
 	return req
 }
 
-// ReceiptName returns the idempotency key of the write's transaction.
-func (w *Write) ReceiptName() string {
+// receiptName returns the idempotency key of the write's transaction.
+func (w *Write) receiptName() string {
 	// The idempotency key of a write belongs to its key, and that of a transaction to the whole tenant.
 	hash := sha256.Sum256([]byte(w.Key + "\x00" + w.IdempotencyKey))
 	name := fmt.Sprintf("\x01write\x02%x", hash[:16])

@@ -1,6 +1,11 @@
-// Package single runs the writes of one key that have no idempotency record: those with a coord.Stamp, and those under
-// a unique index. Such a write is a transaction with a receipt (transaction.go). But a stamped put or delete first
-// tries a plain write of the version that its request names (put.go), which costs no more than a write without a key.
+// Package write is the door for a client's write of one key, and chooses its way (door.go):
+//
+//   - A put or delete with a coord.Stamp is a plain write of the version that its request names (put.go). That costs no
+//     more than a write without an idempotency key.
+//   - Any other write with a stamp, and each write under a unique index, is a transaction with a receipt
+//     (transaction.go).
+//   - The remaining writes are plain. With an idempotency key, they have a record. But a request whose key has gained
+//     or lost a unique index (retry.go), or whose tenant was restored (restored.go), goes where its first attempt went.
 //
 // The invariant: a stamped put takes effect at most once, whichever attempts are made, and whenever they arrive.
 //
@@ -46,5 +51,5 @@
 // write has replaced the put, and too many replicas have restarted or changed since the call began. And a put that
 // reuses another's idempotency key and stamp for another value is not always refused.
 //
-// The command "make test PART=single" tests this package.
-package single
+// The command "make test PART=write" tests this package.
+package write

@@ -1,4 +1,4 @@
-package single
+package write
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 // findVersion returns the version that the write's unlock has chosen, or zero unless the key still has it.
 func (x *Writer) findVersion(ctx context.Context, w *Write, stored *outcome, deadline time.Time) version {
 	replaced := stored.change
-	result, err := x.PlainUpdate(ctx, w.Meter, coord.UpdateRequest{
+	result, err := x.Transactions.Update(ctx, w.Meter, coord.UpdateRequest{
 		Tenant: w.Tenant, Key: w.Key, IgnoresFreeze: true, Deadline: deadline, NeedsValue: true, Parses: true,
 		Update: func(found coord.State, _ time.Time) (coord.Mutation, any) {
 			// The history shows the commit. The content shows that no later write of that commit has replaced this one.

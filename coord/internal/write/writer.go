@@ -1,0 +1,65 @@
+package write
+
+import (
+	"context"
+	"time"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/coord/internal/txn"
+	"github.com/pairdb/coordinator/coord/internal/unique"
+)
+
+// A stamped write with a larger value has an idempotency record. All attempts of a call must agree on these limits, so
+// they can change only with the cluster version.
+const (
+	// MaxPutBytes leaves room in a transaction for the longest key.
+	MaxPutBytes = coord.MaxChangedBytes - 64<<10
+	// MaxUpdateBytes limits UpdateRequest.Cost. More would not fit into a round, and locks would write it three times.
+	MaxUpdateBytes = 128 << 10
+)
+
+// HotKeys knows the keys for which requests compete. *hotkey.Tracker implements HotKeys.
+type HotKeys interface {
+	Hot(tenant, key string) bool
+	Conflict(tenant, key string, remote bool)
+}
+
+// Writer runs the clients' writes of one key. It is safe for concurrent use. All fields are required.
+type Writer struct {
+	Cluster      *cluster.Cluster
+	HotKeys      HotKeys
+	Keys         *kv.Executor     // Keys runs a plain put or delete.
+	Transactions *txn.Manager     // Transactions runs a plain update, which waits for locks.
+	Unique       *unique.Enforcer // Unique runs a write that must be a transaction.
+
+	// ReserveRecord is storename.Selector.Reserve.
+	ReserveRecord func(
+		context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration,
+	) (coord.IdempotencyRecord, coord.Idempotency, error)
+	// PeekRecord is receipt.Store.Peek.
+	PeekRecord func(context.Context, *coord.IdempotentRequest) (coord.IdempotencyRecord, error)
+	// AdmitStamp rejects a stamp that the cluster cannot honour.
+	AdmitStamp func(coord.Stamp) error
+
+	WriteTimeout   time.Duration
+	DefaultLevel   coord.Level
+	IdempotencyTTL time.Duration
+}
+
+// deadline returns a request's deadline, or the end of the write timeout if it has none.
+func (x *Writer) deadline(own time.Time) time.Time {
+	if own.IsZero() {
+		return time.Now().Add(x.WriteTimeout)
+	}
+	return own
+}
+
+// writeResult returns the result of a put or delete that has run as an update.
+func writeResult(r *coord.UpdateResult) coord.WriteResult {
+	return coord.WriteResult{
+		Replicas: r.Replicas, Level: r.Level, Duplicate: r.Duplicate, Change: r.Change,
+		Clock: r.Clock,
+	}
+}
