@@ -568,9 +568,9 @@ def patch_where(d: Data, size: int) -> Job:
 
 @row(TABLE)
 def delete_where(d: Data, size: int) -> Job:
-    """deletes a hundredth more than so many documents, by an index"""
+    """deletes a quarter as many further documents, by an index"""
     tenant, _ = d.orders(size, "changed", "cents")
-    found = max(size // 100, 1)
+    found = max(size // 4, 1)
 
     def make() -> Call:
         status = f"gone{next(d.serial)}"
