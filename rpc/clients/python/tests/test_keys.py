@@ -156,6 +156,14 @@ def test_partial_batch(db: Client) -> None:
     assert (error.outcome, list(error.results), error.failed["bad\0"].outcome) == ("in_doubt", ["good"], "not_applied")
 
 
+def test_oversized_value_fails_alone(db: Client) -> None:
+    with pytest.raises(pairdb.ManyError) as raised:
+        db.put_many({"before": 1, "large": b"x" * (11 << 20), "after": 2})
+    error = raised.value
+    assert (list(error.results), list(error.failed)) == (["before", "after"], ["large"])
+    assert error.failed["large"].outcome == "not_applied"
+
+
 def test_commit(db: Client) -> None:
     done = db.commit(compare=[IfAbsent("k")], then=[Put("k", "v"), Increment("n", 5), Get("absent")])
     assert (done.matched, [e and e.text for e in done.results]) == (True, [None, "5", None])

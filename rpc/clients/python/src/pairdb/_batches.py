@@ -146,8 +146,11 @@ async def _run(
         try:
             answers = await session.call(request, due, parse)
         except PairDBError as error:
-            failed.update({key: copy.copy(error) for key in pending})
-            break
+            # A large item travels alone, so its refusal says nothing about the others.
+            if not (isinstance(error, InvalidRequest) and len(batch) == 1 and len(body) > _MAX_BYTES):
+                failed.update({key: copy.copy(error) for key in pending})
+                break
+            answers = dict.fromkeys(batch, error)
         finally:
             doubted.update(batch if request.doubt else [])
         before, pause = len(pending), 0.0
@@ -180,7 +183,7 @@ def _many_error(failed: dict[str, PairDBError], results: Mapping[str, Any], doub
     for key, error in failed.items():
         error.outcome = None if doubted is None else final_outcome(error, key in doubted)
     key, first = next(iter(failed.items()))
-    many = ManyError(f"{len(failed)} of the keys failed; {key!r}: {first.args[0]}")
+    many = ManyError(f"{len(failed)} of the keys failed; {key!r:.200}: {first.args[0]}")
     many.reason, many.failed, many.results = first.reason, failed, results
     if doubted is not None:
         many.outcome = "in_doubt" if results or doubted else "not_applied"
