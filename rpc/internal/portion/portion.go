@@ -67,8 +67,8 @@ type change struct {
 	fields  []string // fields has those of where and order.
 	limit   int      // limit is math.MaxInt if the request has none.
 	from    cursor
-	// endsMatch is set if no key matches after its change.
-	endsMatch, repeatable bool
+	// endsMatch is set if no key matches after its change, and harmless if changing a key again changes nothing.
+	endsMatch, harmless, repeatable bool
 
 	upgraded bool       // upgraded is set from cluster version 9 on.
 	mostKeys int        // mostKeys is how many keys a transaction may have.
@@ -144,16 +144,16 @@ func (c *change) check() error {
 // repetition, and the records of the earlier portions would be lost with an error.
 func (c *change) judgeRepetition() error {
 	c.endsMatch = true
-	harmless := true
+	c.harmless = true
 	if !c.request.Delete {
 		edits, err := patch.ParseEdits(c.request.Patch, c.format)
 		if err != nil {
 			return err
 		}
 		c.endsMatch = edits.EndsMatch(c.where)
-		harmless = c.endsMatch || edits.IsIdempotent()
+		c.harmless = c.endsMatch || edits.IsIdempotent()
 	}
-	c.repeatable = harmless && !c.hasLimit() && !c.request.Returning
+	c.repeatable = c.harmless && !c.hasLimit() && !c.request.Returning
 	return nil
 }
 

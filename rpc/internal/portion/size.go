@@ -87,10 +87,15 @@ func (c *change) refusal(exceeded error) error {
 		exceeded = failed.Err
 	}
 	const (
-		loop = "give it a lower limit, and repeat it until its count is 0"
-		mark = `also set a field that marks the patched keys, and that a condition rejects, such as bonus = "2027" ` +
+		repeat = " limit, and repeat it until its count is 0"
+		mark   = `also set a field that marks the patched keys, and that a condition rejects, such as bonus = "2027" ` +
 			`under bonus != "2027"`
 	)
+
+	loop := "give it a low" + repeat
+	if c.hasLimit() {
+		loop = "give it a lower" + repeat
+	}
 
 	var cure string
 	switch {
@@ -102,6 +107,10 @@ func (c *change) refusal(exceeded error) error {
 		cure = loop + "; for such a loop to end, " + mark
 	default:
 		cure = mark + ": such a patch needs no limit, and takes any number of keys"
+	}
+
+	if c.harmless && c.hasLimit() && !c.request.Returning {
+		cure += "; without a limit, it changes any number of keys"
 	}
 
 	// The cause is only quoted, or a limit of the rate would make clients retry.

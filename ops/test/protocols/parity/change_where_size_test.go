@@ -108,8 +108,8 @@ func TestChangeWhereGoesOnInPortionsOnlyIfItIsRepeatable(t *testing.T) {
 		"add with a mark":           {&pb.ChangeWhereRequest{Patch: creditOnce}, ""},
 		"add":                       {&pb.ChangeWhereRequest{Patch: credit}, "marks the patched keys"},
 		"append":                    {&pb.ChangeWhereRequest{Patch: `{"append":{"a":1}}`}, "marks the patched keys"},
-		"a deletion with a limit":   {&pb.ChangeWhereRequest{Delete: true, Limit: many}, "lower limit"},
-		"a deletion with returning": {&pb.ChangeWhereRequest{Delete: true, Returning: true}, "lower limit"},
+		"a deletion with a limit":   {&pb.ChangeWhereRequest{Delete: true, Limit: many}, "without a limit"},
+		"a deletion with returning": {&pb.ChangeWhereRequest{Delete: true, Returning: true}, "a low limit"},
 		"a mark with a limit":       {&pb.ChangeWhereRequest{Patch: creditOnce, Limit: many}, "lower limit"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -185,7 +185,7 @@ func TestChangeWhereKeepsAllRecordsForItsRetryOrChangesNothing(t *testing.T) {
 			withAccounts(t, 4, large, func(s *site, c *grpcClient) {
 				r.Where = isNew
 				r.Returning = true
-				s.wantTooLarge(errOf(c.changePortion(r)), "3.5 MiB", "lower limit")
+				s.wantTooLarge(errOf(c.changePortion(r)), "3.5 MiB", "a low limit")
 				s.expectValue(job(0), large(0))
 
 				r.Limit = new(int32(3))
