@@ -24,8 +24,8 @@ func TestScriptBeyondABoundChangesNothing(t *testing.T) {
 				"for i = 1, 33 do redis.call('set', i, i) end"),
 			"want at most 1024 (not_applied)": eval(write +
 				"return redis.pcall('get', ('k'):rep(1025))"),
-			"1000 keys (not_applied)": eval(write+"redis.call('del', unpack(KEYS))",
-				numbered("k", 1000)...),
+			"2500 keys (not_applied)": eval(write+"redis.call('del', unpack(KEYS))",
+				numbered("k", 2500)...),
 			"steps in all its runs (not_applied)": eval(write +
 				"local s = ('a'):rep(1e6) for i = 1, 1200 do local _ = s < s end for i = 1, " +
 				"30 do redis.call('get', i) end"),
