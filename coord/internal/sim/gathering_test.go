@@ -69,6 +69,7 @@ type simGatheredCall struct {
 	whole      coord.Call
 	parts      []coord.Call
 	unfinished int
+	outdated   bool // a part has met a newer ring
 }
 
 // simPart names one key of a gathered call.
@@ -222,6 +223,7 @@ func (p simPart) finish(response *simCall) {
 	if errors.Is(response.err, errSimReset) || errors.Is(response.err, errSimLost) {
 		call.whole.Err = response.err // The parts share a connection.
 	}
+	call.outdated = call.outdated || protocol.NewerEpoch(response.err) != 0
 	call.unfinished--
 	if call.unfinished > 0 {
 		return
@@ -232,7 +234,11 @@ func (p simPart) finish(response *simCall) {
 		call.whole.Err = call.whole.Join(call.parts)
 	}
 	g.outstanding--
-	g.machine.Reply(call.send.Phase, int(call.send.Target), protocol.ResponseTo(&call.whole), g.c.s.now, &g.fx)
+	if call.outdated && call.whole.Err != nil && !g.machine.Responded() {
+		g.machine.Restart(g.c.s.now, &g.fx) // Package kv passes no such error on, but first waits for the newer ring.
+	} else {
+		g.machine.Reply(call.send.Phase, int(call.send.Target), protocol.ResponseTo(&call.whole), g.c.s.now, &g.fx)
+	}
 	g.dispatch()
 }
 
