@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
 	"github.com/pairdb/coordinator/rpc/client"
 )
@@ -88,10 +87,11 @@ func (p conditionalTests) transfer(t *testing.T) {
 
 // A transaction of 1,000 keys succeeds while plain writes and increments change them.
 // The test is not parallel, because the writers abort a transaction that other clusters slow down by over a second.
-func TestLargestTransactionAmongWriters(t *testing.T) {
+// For that reason, a transaction of the most keys has its test in virtual time, in ops/test/engine.
+func TestLargeTransactionAmongWriters(t *testing.T) {
 	p := conditionalTests{harness.StartCluster(t, harness.Shape{})}
 	var req client.TransactRequest
-	for i := range coord.MaxTransactionKeys {
+	for i := range 1000 {
 		req.Then = append(req.Then, client.Step{Kind: client.StepIncrement, Key: fmt.Sprint("many/", i), Delta: 1})
 	}
 	var took []time.Duration
