@@ -33,9 +33,9 @@ type simRound struct {
 	replicas    []*simReplica
 	transaction *simTransaction // nil in a round of a recovery
 
-	reports  [][]coord.Head // reports has the versions that came with each promise, by key.
-	versions []*record      // versions is the proposal, by key, or nil before it. An element is nil if a key stays.
-	misses   nodeSet        // misses are the replicas that the proposal does not reach in time.
+	reports  [][]coord.KeyReport // reports has the versions that came with each promise, by key.
+	versions []*record           // versions is the proposal, by key, or nil before it. An element is nil if a key stays.
+	misses   nodeSet             // misses are the replicas that the proposal does not reach in time.
 	accepted nodeSet
 	decided  bool
 }
@@ -117,21 +117,32 @@ func (s *sim) newRound(a *simAttempt, call *coord.Call) *simRound {
 
 // noteReports records the versions that a replica has returned with its promise.
 func (s *sim) noteReports(r *simRound, reports []coord.KeyReport) {
-	heads := make([]coord.Head, len(reports))
-	for i := range reports {
-		heads[i] = reports[i].Held.Head
+	r.reports = append(r.reports, slices.Clone(reports))
+	if len(r.reports) < len(r.replicas) || r.transaction != nil || r.versions != nil {
+		return
 	}
-	r.reports = append(r.reports, heads)
+	for i := range r.keys {
+		if !r.isSettled(i) {
+			return
+		}
+	}
+	s.figures.rounds[roundNothingToPropose]++
+	s.recovered(r, r.replicas[0])
+}
 
-	// If all replicas have promised a recovery's ballot and agree, no other version exists or can arrive.
-	differs := func(other []coord.Head) bool {
-		return !slices.EqualFunc(heads, other, func(g, h coord.Head) bool { return compareIdentity(&g, &h) == 0 })
+// isSettled reports, for a recovery that all replicas have promised, whether its key number i needs no proposal. If
+// they agree, no other version exists or can arrive. A large value on a majority beats that of any transaction.
+func (r *simRound) isSettled(i int) bool {
+	highest, holders := &r.reports[0][i], 0
+	for _, reports := range r.reports {
+		switch order := compareIdentity(&reports[i].Held.Head, &highest.Held.Head); {
+		case order > 0:
+			highest, holders = &reports[i], 1
+		case order == 0:
+			holders++
+		}
 	}
-	unanimous := len(r.reports) == len(r.replicas) && !slices.ContainsFunc(r.reports, differs)
-	if unanimous && r.transaction == nil && r.versions == nil {
-		s.figures.rounds[roundNothingToPropose]++
-		s.recovered(r, r.replicas[0])
-	}
+	return holders == len(r.replicas) || (highest.Size > coord.MaxRoundValueBytes && holders >= r.majority())
 }
 
 // noteProposal registers the versions of a round.
@@ -170,12 +181,13 @@ func (s *sim) checkPrepared(r *simRound, found []coord.State) {
 	moment := t.began // The earliest moment at which all that it has read existed.
 	for i, k := range r.keys {
 		holders := 0
-		for _, heads := range r.reports {
-			if compareIdentity(&heads[i], &t.read[i]) > 0 {
-				t.read[i] = heads[i]
+		for _, reports := range r.reports {
+			head := &reports[i].Held.Head
+			if compareIdentity(head, &t.read[i]) > 0 {
+				t.read[i] = *head
 				holders = 0
 			}
-			if compareIdentity(&heads[i], &t.read[i]) == 0 {
+			if compareIdentity(head, &t.read[i]) == 0 {
 				holders++
 			}
 		}

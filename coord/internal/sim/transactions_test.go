@@ -113,7 +113,7 @@ const (
 	roundCompleted                          // A recovery has completed a transaction.
 	roundOverruled                          // A recovery has overruled one that was proposed.
 	roundWidened                            // A recovery has begun again with more keys.
-	roundNothingToPropose                   // A recovery has found that all replicas agree.
+	roundNothingToPropose                   // A recovery has found that no key needs a proposal.
 	roundFetched                            // A recovery has asked for a large value.
 	roundPromiseReturned                    // A crash has brought back a promise that had ended.
 	roundPromiseVoided                      // A migration has ended a promise.
