@@ -13,10 +13,11 @@ func TestUnique_CallersThatExtendOneKeyNeedFewSearches(t *testing.T) {
 	tests := []struct {
 		name     string
 		onA, onB int
-		most     float64 // most limits the searches for each write.
+		// most limits the searches for each write. With locks, they depend on the order in which goroutines run.
+		most map[path]float64
 	}{
-		{"one coordinator", 40, 0, 1.25},
-		{"two coordinators", 20, 20, 3},
+		{"one coordinator", 40, 0, map[path]float64{inOneRound: 1, withLocks: 2}},
+		{"two coordinators", 20, 20, map[path]float64{inOneRound: 3, withLocks: 3}},
 	}
 	onBothPaths(t, func(t *testing.T, p path) {
 		for _, test := range tests {
@@ -30,7 +31,7 @@ func TestUnique_CallersThatExtendOneKeyNeedFewSearches(t *testing.T) {
 				extend(w.a, 0)
 
 				callers := slices.Concat(slices.Repeat([]*side{w.a}, test.onA), slices.Repeat([]*side{w.b}, test.onB))
-				w.expectFewSearches(callers, each, test.most, extend)
+				w.expectFewSearches(callers, each, test.most[p], extend)
 			})}
 			s.run(t, test.name, p)
 		}
