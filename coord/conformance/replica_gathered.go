@@ -39,7 +39,8 @@ func (c *replicaCase) wantDeclined(call *coord.Call, want ...int) {
 
 func gatheredKeys(c *replicaCase) {
 	c.open()
-	b, a := version(now(), "w", "b"), deletion(now(), "w")
+	b := version(now(), "w", "b")
+	a := deletion(now(), "w")
 	replaced := version(b.Timestamp-1, "w", "replaced")
 	c.wantDeclined(c.gathered(coord.CallApplyKeys, []string{"b", "a", "b"}, replaced, a, b))
 	c.holds("t", "a", a)
@@ -55,7 +56,8 @@ func gatheredKeys(c *replicaCase) {
 func gatheredDeclines(c *replicaCase) {
 	c.open()
 	ballot := now()
-	old, higher := version(ballot-2, "w", "old"), version(ballot-1, "concurrent", "higher")
+	old := version(ballot-2, "w", "old")
+	higher := version(ballot-1, "concurrent", "higher")
 	c.apply("t", "higher", higher)
 	c.promised("promised", ballot, "p")
 	claim := coord.Priority{Since: coord.NewSince(time.Now()), Exclusive: true}

@@ -34,7 +34,7 @@ type simRound struct {
 	transaction *simTransaction // nil in a round of a recovery
 
 	reports  [][]coord.KeyReport // reports has the versions that came with each promise, by key.
-	versions []*record           // versions is the proposal, by key, or nil before it. An element is nil if a key stays.
+	versions []*record           // versions is the proposal, by key, or nil before it. A key that stays has nil.
 	misses   nodeSet             // misses are the replicas that the proposal does not reach in time.
 	accepted nodeSet
 	decided  bool

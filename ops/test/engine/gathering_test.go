@@ -33,7 +33,8 @@ func isSingleWrite(c *coord.Call) bool {
 
 var gatheringScenarios = []scenario{
 	{"writes that arrive together share their calls", nil, func(w *world) {
-		heads, applies := w.a.count(ofKind(coord.CallHeadKeys)), w.a.count(ofKind(coord.CallApplyKeys))
+		heads := w.a.count(ofKind(coord.CallHeadKeys))
+		applies := w.a.count(ofKind(coord.CallApplyKeys))
 		single := w.a.count(isSingleWrite)
 		w.Must(w.a.putTogether(puts(coord.MaxGatheredWrites+20, "v", "x")))
 		expect(w, "calls for heads", heads.calls.Load(), 2*2)

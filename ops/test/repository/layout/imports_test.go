@@ -70,7 +70,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"ops/internal/backup/undo", commands + backup + "merge" + backup + "restore rpc/collection" +
 			" rpc/entry/writelog ops/internal/bulk"},
 		{"ops/internal/backup/backuptest", stored + " ops/test/support/must"},
-		{"ops/internal/wiring", "coord/engine rpc/entry"},
+		{"ops/internal/wiring", ".coord coord/engine rpc/entry"},
 		{"ops/internal/rollcall", contract + " rpc/storage"},
 		{"ops/internal/scaffold", "coord/textfile rpc/auth ops/internal/certs ops/deploy/systemd"},
 		{"ops/internal/verdict", tools + " rpc/limit"},
