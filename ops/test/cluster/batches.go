@@ -9,7 +9,7 @@ import (
 )
 
 // Batches writes and deletes keys in batches, which can name a key twice, while others read and swap those keys.
-// Where writes can have stamps, half of the batches are sent again. The history of each key must be linearizable.
+// Where writes can have stamps, a sixth of the batches are sent again. The history of each key must be linearizable.
 func Batches(keys int) Workload {
 	return func(c *Cluster) func() {
 		names := numbered("batched/", keys)
