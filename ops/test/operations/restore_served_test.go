@@ -154,18 +154,22 @@ func TestBackup_RestoreRefusesTheTenantThatWasBackedUp(t *testing.T) {
 func TestBackup_RestoreRefusesATenantThatMayHaveForgottenDeletions(t *testing.T) {
 	first := filepath.Join(t.TempDir(), "first")
 	later := filepath.Join(t.TempDir(), "later")
+	changes := filepath.Join(t.TempDir(), "changes")
 	runChainSite(t, cluster.Config{}, func(s *chainSite) {
 		s.signUp("shop")
 		s.write("shop", "voucher", "50")
 		s.save(first, "")
 		s.write("shop", "page", "1")
 		s.save(later, "")
+		s.save(changes, first)
 	})
 	inLaterCluster(t, cluster.Config{}, func(s *chainSite) {
 		s.mustRestore(onlyShop, first)
 		s.SetSkew(26 * time.Hour)
 		time.Sleep(time.Minute)
 		s.expectText("refusal", s.untouched().restores(onlyShop, later), "has served for over a day")
+		catchUp := restore.Options{Tenant: "shop", Since: first}
+		s.expectText("refusal of -since", s.untouched().restores(catchUp, changes), "has served for over a day")
 		s.mustRestore(mergeShop, later)
 		s.expect("after a merge", s.read("shop", "page"), "1")
 	})

@@ -201,7 +201,7 @@ const rememberedDeletions = 24 * time.Hour
 // rememberedDeletions, such a key is found to have changed on both sides.
 func (r *job) mayHaveForgotten(t *target) bool {
 	serves := t.standing == filled && !t.live.GetClosed()
-	return serves && r.catchUp == nil && r.now.Sub(time.Unix(t.live.GetCreatedAt(), 0)) > rememberedDeletions
+	return serves && r.now.Sub(time.Unix(t.live.GetCreatedAt(), 0)) > rememberedDeletions
 }
 
 func errTwoMoments(t *target, cause string) error {
