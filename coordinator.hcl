@@ -138,11 +138,10 @@ metadata "postgres" {
 #   path = "/var/lib/pairdb/metadata.db"
 # }
 
-# The store for idempotency keys: "cluster" or "redis", which coordinators
-# can share, or "badger", for a single coordinator. Exactly one block is required,
-# except with -dev, which uses "badger". A request takes effect at most once only while
-# this store keeps its records. So Redis must have these settings, and permit INFO and CONFIG GET:
-#   redis-server --appendonly yes --appendfsync always --maxmemory-policy noeviction
+# The store for the responses of writes with an idempotency key: "redis", which
+# coordinators can share, "badger", for a single coordinator, or "cluster" for none.
+# Exactly one block is required, except with -dev, which uses "badger". The storage
+# nodes keep the deciding records, so the store may lose its data, and needs no settings.
 idempotency "redis" {
   # HOST:PORT, or host and port separately. Environment: REDIS_HOST, REDIS_PORT.
   address = "localhost:6379"
@@ -166,14 +165,10 @@ idempotency "redis" {
   # It is not used for the sentinels.
   # password_file = "/etc/pairdb/redis.password"
 
-  # Number of Redis replicas that must store a record before it counts, 0 to 16.
-  # It must be the number of all replicas, or a failover could lose records. While
-  # fewer respond, requests with an idempotency key are rejected. Not for clusters.
-  wait_replicas = 0
-
-  # Whether to use a Redis that can forget a record, or whose settings cannot be read.
-  # A retry can then take effect twice. With false, such a Redis is refused, and
-  # requests with an idempotency key are rejected.
+  # These two have no effect once the cluster has version 9. Before that, Redis must
+  # not lose a record. The first is the number of its replicas, 0 to 16, and the second
+  # accepts a Redis that can forget, so that a retry can take effect twice.
+  wait_replicas    = 0
   may_lose_records = false
 
   # Database number, 0 to 1048576.
@@ -194,7 +189,7 @@ idempotency "redis" {
   # }
 }
 
-# Records on the storage nodes, as durable as the tenant's keys, and counted in its quota.
+# No store. The records on the storage nodes then count in the tenant's quota.
 # idempotency "cluster" {
 #   # Counts the running time of the storage nodes.
 #   ttl = "24h"
@@ -208,7 +203,7 @@ idempotency "redis" {
 
 # The store that the cluster is leaving, with the attributes of idempotency. The
 # longer ttl of the two blocks applies to both. Needed only around
-# "coordinator idempotency switch". Default: none.
+# "coordinator idempotency switch", before the cluster has version 9. Default: none.
 # previous_idempotency "redis" {}
 
 # Storage nodes to register at start, one block each, labelled with the node's ID.

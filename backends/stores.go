@@ -14,19 +14,18 @@ import (
 	"github.com/pairdb/coordinator/backends/badger"
 	"github.com/pairdb/coordinator/backends/postgres"
 	"github.com/pairdb/coordinator/backends/redis"
-	"github.com/pairdb/coordinator/backends/rollback"
 	"github.com/pairdb/coordinator/backends/sqlite"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/backoff"
 )
 
-// Options choose a store for metadata and a store for idempotency records.
+// Options choose a metadata store and an idempotency store.
 type Options struct {
 	// Either SQLite or Postgres keeps the metadata.
 	SQLite   *sqlite.Options
 	Postgres *postgres.Options
 
-	// Badger or Redis keeps the idempotency records. Without either, the storage nodes do.
+	// Badger or Redis keeps the responses of requests with an idempotency key. Both may be nil.
 	Badger *badger.IdempotencyOptions
 	Redis  *redis.Options
 	// Previous chooses the idempotency store that the cluster is leaving, with the same metadata store, or is nil.
@@ -64,15 +63,14 @@ type Metadata interface {
 
 // Stores are the open stores of a coordinator. The fields must not be read before Open has returned.
 type Stores struct {
-	Metadata    Metadata
-	Idempotency coord.Idempotency
-	// Watched wraps the store in the field Idempotency and notices lost records, so requests must go through Watched.
-	// Both fields are nil if the storage nodes keep the records.
-	Watched *rollback.Detector
+	Metadata Metadata
+	// Responses is nil unless Redis or Badger is configured. Records is the same store, before cluster version 9.
+	Responses coord.Responses
+	Records   *Records
 	// Identity is zero if Postgres was unavailable.
 	Identity coord.Identity
-	// Previous is the watched store of Options.Previous, or nil.
-	Previous coord.Idempotency
+	// Previous is the store of Options.Previous, or nil.
+	Previous *Records
 	// Refusal is why Postgres has refused its first connection, or nil. Such a store behaves as in an outage.
 	Refusal error
 
@@ -83,9 +81,8 @@ type Stores struct {
 
 	mu   sync.Mutex // mu guards open and stopProbes.
 	open struct {
-		metadata    coord.Metadata
-		idempotency *rollback.Detector
-		failure     error // failure is the error of the latest attempt to open a store.
+		metadata coord.Metadata
+		failure  error // failure is the error of the latest attempt to open a store.
 	}
 }
 
@@ -101,8 +98,8 @@ const (
 	retryMax = 5 * time.Second
 )
 
-// Open opens the stores and takes the node id. Postgres and Redis connect in the background if they are unavailable.
-// Open waits for SQLite and Badger until ctx ends, and fails at once if waiting would not help.
+// Open opens the stores and takes the node id. Postgres, Redis and Badger open in the background if they are
+// unavailable. Open waits for SQLite until ctx ends, and fails at once if waiting would not help.
 // Close must be called even after a failure.
 func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	waiting := o.Waiting
@@ -111,13 +108,6 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 		s.open.failure = err
 		s.mu.Unlock()
 		waiting(doing, err)
-	}
-	if o.Badger != nil && !o.InMemory {
-		// Badger's disk space is checked first, because opening SQLite on a full disk would be retried and
-		// hide the cause.
-		if err := badger.CheckSpace(*o.Badger); err != nil {
-			return err
-		}
 	}
 	o.Opening("metadata", s.pingMetadata)
 	s.Metadata, err = Retry(ctx, o.Waiting, "open the metadata store", func() (Metadata, error) {
@@ -143,38 +133,18 @@ func (s *Stores) Open(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := s.openPrevious(ctx, &o); err != nil {
-		return err
-	}
+	s.Previous = s.previousRecords(&o)
 	if o.Place() != coord.ClusterStore { // Otherwise the storage nodes' health is the store's.
-		o.Opening("idempotency", s.pingIdempotency)
-		if s.Watched, err = s.openWatched(ctx, &o, &o, "open the idempotency store"); err != nil {
+		if s.Responses, err = o.openResponses(); err != nil {
 			return err
 		}
-		s.Idempotency = s.Watched.Idempotency
+		s.Records = s.newRecords(&o, &o)
+		o.Opening("idempotency", s.pingIdempotency)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.open.idempotency = s.Watched
 	s.startProbes(&o)
 	return nil
-}
-
-// openWatched opens the idempotency store of chosen, which is o or its previous store, and watches it for lost records.
-func (s *Stores) openWatched(ctx context.Context, o, chosen *Options, doing string) (*rollback.Detector, error) {
-	store, err := Retry(ctx, o.Waiting, doing, func() (coord.Idempotency, error) {
-		return chosen.openIdempotency(ctx, s.Metadata)
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", doing, err)
-	}
-	name := s.name(o)
-	if o.Previous != nil {
-		name += "/" + chosen.Place() // Samples that were looked up in the other store would be reported as lost.
-	}
-	return rollback.Watch(rollback.Options{
-		Store: store, TTL: o.IdempotencyTTL, Wall: o.Wall, Checkpoints: s.Metadata, NodeID: name, Warn: o.Lost,
-	}), nil
 }
 
 // identify takes the node id. The result is the zero Identity if Postgres is unavailable.
@@ -224,10 +194,11 @@ func (s *Stores) startProbes(o *Options) {
 		s.metadataWrites.failed = o.Failed
 		s.probes.Go(func() { s.metadataWrites.run(ctx, writeCheckpoint(s.Metadata, id)) })
 	}
-	if o.Badger == nil && s.Idempotency != nil {
+	if o.Redis != nil {
 		s.idempotencyWrites.store = "idempotency"
 		s.idempotencyWrites.failed = o.Failed
-		s.probes.Go(func() { s.idempotencyWrites.run(ctx, writeRecords(s.Idempotency, id)) })
+		write := func(ctx context.Context) error { return s.writeIdempotency(ctx, id) }
+		s.probes.Go(func() { s.idempotencyWrites.run(ctx, write) })
 	}
 }
 
@@ -276,12 +247,32 @@ func (o *Options) openMetadata(ctx context.Context, refused func(error)) (Metada
 	return nil, ErrNoStore
 }
 
-func (o *Options) openIdempotency(ctx context.Context, metadata Metadata) (coord.Idempotency, error) {
+func (o *Options) openResponses() (coord.Responses, error) {
+	if o.Redis != nil {
+		store, err := redis.OpenResponses(*o.Redis)
+		if err != nil {
+			return nil, err
+		}
+		return store, nil
+	}
+	store, err := badger.NewResponses(o.badgerOptions())
+	if err != nil {
+		return nil, err
+	}
+	return store, nil
+}
+
+func (o *Options) badgerOptions() badger.IdempotencyOptions {
+	options := *o.Badger
+	options.Wall = o.Wall
+	options.InMemory = o.InMemory
+	return options
+}
+
+func (o *Options) openIdempotency(metadata Metadata) (coord.Idempotency, error) {
 	switch {
 	case o.Badger != nil:
-		options := *o.Badger
-		options.Wall = o.Wall
-		options.InMemory = o.InMemory
+		options := o.badgerOptions()
 		if !o.InMemory {
 			options.Checkpoints = metadata
 		}
@@ -305,15 +296,27 @@ func (s *Stores) pingMetadata(ctx context.Context) error {
 	return cmp.Or(store.Ping(ctx), s.metadataWrites.err())
 }
 
+// pingIdempotency pings the store in the role that it has.
 func (s *Stores) pingIdempotency(ctx context.Context) error {
-	s.mu.Lock()
-	store := s.open.idempotency
-	failure := s.open.failure
-	s.mu.Unlock()
-	if store == nil {
-		return cmp.Or(failure, errNotOpen)
+	ping := s.Responses.Ping
+	_, isBadger := s.Responses.(*badger.Responses)
+	switch {
+	case s.Records.inUse():
+		ping = s.Records.Ping
+	case isBadger && !s.Records.closed.Load():
+		return nil // The engine has yet to choose a role, and only one of them can have the directory open.
 	}
-	return cmp.Or(store.Ping(ctx), s.idempotencyWrites.err())
+	return cmp.Or(ping(ctx), s.idempotencyWrites.err())
+}
+
+// writeIdempotency is the test write for Redis, in the role that it has.
+func (s *Stores) writeIdempotency(ctx context.Context, nodeID string) error {
+	if s.Records.inUse() {
+		return s.Records.with(func(coord.Idempotency) error {
+			return writeRecords(s.Records.Opened().Idempotency, nodeID)(ctx)
+		})
+	}
+	return s.Responses.Put(ctx, []coord.ResponseEntry{{Name: "probe/" + nodeID, Value: []byte{0}}})
 }
 
 // Close closes the stores that were opened, and releases the node id if the engine has not done so.
@@ -328,8 +331,8 @@ func (s *Stores) Close() error {
 	if s.Previous != nil {
 		errs = append(errs, s.Previous.Close())
 	}
-	if s.open.idempotency != nil {
-		errs = append(errs, s.open.idempotency.Close())
+	if s.Records != nil {
+		errs = append(errs, s.Records.Close(), s.Responses.Close())
 	}
 	if s.Identity.Release != nil {
 		errs = append(errs, s.Identity.Release())

@@ -62,6 +62,12 @@ type IdempotencyRecord struct {
 	Level Level
 }
 
+// RecordPlace is the internal key of an idempotency record on the storage nodes, and the type of its value.
+type RecordPlace struct {
+	Key  string
+	Type ValueType
+}
+
 // MaxResponseBytes limits the response that is stored for an idempotency key (IdempotencyRecord.Response).
 const MaxResponseBytes = 8 << 10
 
@@ -116,6 +122,12 @@ type FormerSurvey struct {
 // ClusterStore is the ID and the Place of the idempotency store on the storage nodes.
 const ClusterStore = "cluster"
 
+// FormerStore is the ID and the Place of the FormerRecords.
+const FormerStore = "the former table in Postgres"
+
+// MovedSeal is the writer of the version in a record that a change of the store has left. No node id has parentheses.
+const MovedSeal = "(moved)"
+
 // StoreName identifies an idempotency store. The zero value names no store.
 type StoreName struct {
 	// ID is a random id that the store itself keeps, and is the same at every address of the store.
@@ -126,6 +138,7 @@ type StoreName struct {
 }
 
 // IdempotencyStores names the stores that all coordinators must use. It is zero until the first one has responded.
+// Once Topology.NodesDecide, only the fields from Previous on matter.
 type IdempotencyStores struct {
 	Current StoreName `json:"current"`
 	// Since is the epoch from which Current is the cluster's store.
@@ -133,4 +146,6 @@ type IdempotencyStores struct {
 	// Previous is the store before a change, whose records are consulted for at least the time Remaining.
 	Previous  StoreName     `json:"previous,omitzero"`
 	Remaining time.Duration `json:"remaining,omitempty"`
+	// Uncopied is set if the nodes decide, but have no copies of the records in Previous.
+	Uncopied bool `json:"uncopied,omitempty"`
 }

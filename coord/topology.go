@@ -277,8 +277,9 @@ func (n StorageNode) CanonicalHost() string {
 	}
 }
 
-// Founding reports whether a new cluster has yet to identify a member's disk, or to name its idempotency store.
+// Founding reports whether a new cluster has yet to identify a member's disk, or to name the store that decides.
 func (t *Topology) Founding() bool {
 	unidentified := func(n StorageNode) bool { return isMember(&n) && n.UUID == "" }
-	return t.Version > 0 && (t.Idempotency.Current.ID == "" || slices.ContainsFunc(t.Nodes, unidentified))
+	unnamed := t.Idempotency.Current.ID == "" && !t.NodesDecide()
+	return t.Version > 0 && (unnamed || slices.ContainsFunc(t.Nodes, unidentified))
 }

@@ -34,6 +34,18 @@ func (all UniqueChanges) With(x *Index, now time.Time, lag, ttl time.Duration) U
 	})
 }
 
+// Renewed returns the list in which each change that still matters concerns requests as if it were made now. The
+// arguments are those of With.
+func (all UniqueChanges) Renewed(now time.Time, lag, ttl time.Duration) (renewed UniqueChanges) {
+	for _, c := range all {
+		if c.Forgotten >= now.UnixMilli() {
+			renewed = renewed.With(&Index{Tenants: c.Tenants, Prefix: c.Prefix}, now, lag, ttl)
+			renewed[len(renewed)-1].Settled = c.Settled // All attempts with one stamp must judge the change alike.
+		}
+	}
+	return renewed
+}
+
 // ChangeAge says how a UniqueChange concerns a write with an idempotency key. A higher value demands more care.
 type ChangeAge uint8
 

@@ -3,6 +3,7 @@ package badger
 import (
 	"fmt"
 	"sync/atomic"
+	"time"
 )
 
 // diskGuard watches the free space under a directory, so that writes stop before the disk is full. Badger writes
@@ -12,8 +13,9 @@ type diskGuard struct {
 	probe   func(dir string) (uint64, error)
 	minFree uint64
 
-	free  atomic.Uint64
-	spent atomic.Int64 // spent counts the bytes written since the free space was last measured.
+	polled atomic.Pointer[time.Time]
+	free   atomic.Uint64
+	spent  atomic.Int64 // spent counts the bytes written since the free space was last measured.
 }
 
 // poll measures the free space. After an error, the previous measurement stays.
@@ -24,7 +26,24 @@ func (g *diskGuard) poll() error {
 	}
 	g.spent.Store(0)
 	g.free.Store(free)
+	g.polled.Store(new(time.Now()))
 	return nil
+}
+
+// check fails if less than minFree is free. It measures again unless the last measurement is recent.
+func (g *diskGuard) check() error {
+	if last := g.polled.Load(); last != nil && time.Since(*last) < diskCheckEvery {
+		return g.want(g.minFree)
+	}
+	return g.checkNow(g.minFree)
+}
+
+// checkNow measures the free space, and fails if it is less than the given number of bytes.
+func (g *diskGuard) checkNow(bytes uint64) error {
+	if err := g.poll(); err != nil {
+		return err
+	}
+	return g.want(bytes)
 }
 
 // want fails if the last measurement found less than the given number of free bytes on the disk.

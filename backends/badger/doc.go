@@ -1,3 +1,3 @@
-// Package badger stores idempotency records in Badger, an embedded key-value store, for
-// installations with a single coordinator.
+// Package badger keeps the responses of requests with an idempotency key in a Badger database, for a single
+// coordinator. Before coord.ClusterVersion9, the same directory has the records that decide those requests instead.
 package badger

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// IdempotencyOptions are the options of OpenIdempotency. Zero values take the defaults.
+// IdempotencyOptions are the options of NewResponses and OpenIdempotency. Zero values take the defaults.
 type IdempotencyOptions struct {
 	Dir string // Dir is the data directory, which is created if needed.
 	// TTL is how long a record is kept once the request's write has a version.
@@ -49,55 +49,86 @@ const (
 	idempotencyFormat = 2
 )
 
+// prepare sets the defaults, and checks the options.
+func (o *IdempotencyOptions) prepare() error {
+	o.TTL = cmp.Or(o.TTL, coord.DefaultIdempotencyTTL)
+	o.MinFreeBytes = cmp.Or(o.MinFreeBytes, 128<<20)
+	if o.Wall == nil {
+		o.Wall = time.Now
+	}
+	if o.Space == nil {
+		o.Space = freeBytes
+	}
+
+	if (o.Dir == "" && !o.InMemory) || o.TTL < 0 {
+		return errors.New("want a data directory, and a TTL that is not negative")
+	}
+	return nil
+}
+
+func (o *IdempotencyOptions) makeDir() error {
+	if o.InMemory {
+		return nil
+	}
+	return os.MkdirAll(o.Dir, 0o700)
+}
+
+// guard returns the guard of the disk, or of the memory. database returns nil while the database is not open.
+func (o *IdempotencyOptions) guard(database func() *badger.DB) *diskGuard {
+	g := &diskGuard{dir: o.Dir, probe: o.Space, minFree: o.MinFreeBytes}
+	if o.InMemory {
+		g.probe = func(string) (uint64, error) { return memorySpace(database()), nil }
+	}
+	return g
+}
+
+func memorySpace(db *badger.DB) uint64 {
+	used := int64(0)
+	if db != nil {
+		for _, level := range db.Levels() {
+			used += level.Size
+		}
+	}
+	return uint64(max(inMemoryBytes-used, 0))
+}
+
+func (o *IdempotencyOptions) openDB() (*badger.DB, error) {
+	settings := badger.DefaultOptions(o.Dir).
+		WithSyncWrites(o.Sync).
+		WithDetectConflicts(false). // No write depends on a read of another goroutine.
+		WithMemTableSize(idempotencyMemTable).
+		WithValueLogFileSize(1 << 20). // The value log is unused, because records fit into the LSM tree.
+		WithCompression(options.None).
+		WithBlockCacheSize(0).
+		WithMetricsEnabled(false).
+		WithExternalMagic(idempotencyFormat).
+		WithLogger(badgerLog{o.Warn})
+	if o.InMemory {
+		const small = idempotencyMemTable / inMemoryDivisor
+		settings = settings.WithDir("").WithValueDir("").WithInMemory(true).
+			WithMemTableSize(small).WithValueThreshold(small / 16)
+	}
+	return badger.Open(settings)
+}
+
 // newIdempotency creates the data directory and returns a store whose database is not open yet, also with an error.
 func newIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
-	opts.TTL = cmp.Or(opts.TTL, coord.DefaultIdempotencyTTL)
-	opts.MinFreeBytes = cmp.Or(opts.MinFreeBytes, 128<<20)
-	if opts.Wall == nil {
-		opts.Wall = time.Now
-	}
-	if opts.Space == nil {
-		opts.Space = freeBytes
+	err := opts.prepare()
+	if err == nil {
+		err = opts.makeDir()
 	}
 	c := &Idempotency{
 		opts:     opts,
 		maxBatch: maxCallBatch,
 		deferred: deferred{map[recordKey]storedRecord{}, map[recordKey]storedRecord{}},
-		disk:     &diskGuard{dir: opts.Dir, probe: opts.Space, minFree: opts.MinFreeBytes},
 		calls:    make(chan *recordCall, maxWaitingCalls),
 		ended:    make(chan error, 1),
 	}
-	if (opts.Dir == "" && !opts.InMemory) || opts.TTL < 0 {
-		return c, errors.New("want a data directory, and a TTL that is not negative")
-	}
+	c.disk = opts.guard(func() *badger.DB { return c.db })
 	if opts.InMemory {
 		c.maxBatch = maxCallBatch / inMemoryDivisor
-		c.disk.probe = c.memorySpace
-		return c, nil
 	}
-	return c, os.MkdirAll(opts.Dir, 0o700)
-}
-
-func (c *Idempotency) memorySpace(string) (uint64, error) {
-	used := int64(0)
-	if c.db != nil {
-		for _, level := range c.db.Levels() {
-			used += level.Size
-		}
-	}
-	return uint64(max(inMemoryBytes-used, 0)), nil
-}
-
-// CheckSpace fails if the disk has too little space for OpenIdempotency.
-func CheckSpace(opts IdempotencyOptions) error {
-	c, err := newIdempotency(opts)
-	if err == nil {
-		err = c.checkSpace()
-	}
-	if err != nil {
-		return fmt.Errorf("open idempotency records in %s: %w", opts.Dir, err)
-	}
-	return nil
+	return c, err
 }
 
 // OpenIdempotency opens the idempotency records in a directory, and fails if any process has the directory open.
@@ -117,38 +148,17 @@ func OpenIdempotency(opts IdempotencyOptions) (*Idempotency, error) {
 	return c, nil
 }
 
-func (c *Idempotency) checkSpace() error {
-	if err := c.disk.poll(); err != nil {
-		return err
-	}
-	return c.disk.want(c.disk.minFree)
-}
-
 // open opens the database if necessary. After a failed commit, the end of Badger's log may be damaged, and
 // open reopens the database to repair the log.
 func (c *Idempotency) open() error {
 	if c.db != nil && !c.broken {
 		return nil
 	}
-	if err := c.checkSpace(); err != nil {
+	if err := c.disk.checkNow(c.disk.minFree); err != nil {
 		return err
 	}
 	_ = c.closeDB()
-	o := badger.DefaultOptions(c.opts.Dir).
-		WithSyncWrites(c.opts.Sync).
-		WithDetectConflicts(false). // Only one goroutine writes.
-		WithMemTableSize(idempotencyMemTable).
-		WithValueLogFileSize(1 << 20). // The value log is unused, because records fit into the LSM tree.
-		WithCompression(options.None).
-		WithBlockCacheSize(0).
-		WithMetricsEnabled(false).
-		WithExternalMagic(idempotencyFormat).
-		WithLogger(badgerLog{c.opts.Warn})
-	if c.opts.InMemory {
-		const small = idempotencyMemTable / inMemoryDivisor
-		o = o.WithDir("").WithValueDir("").WithInMemory(true).WithMemTableSize(small).WithValueThreshold(small / 16)
-	}
-	db, err := badger.Open(o)
+	db, err := c.opts.openDB()
 	if err != nil {
 		return err
 	}
@@ -164,11 +174,7 @@ func (c *Idempotency) end() error {
 	c.saving.Wait()
 	c.raiseIfChanged()
 	c.saving.Wait()
-	err := c.disk.poll()
-	if err == nil {
-		err = c.disk.want(closingBytes)
-	}
-	if err != nil {
+	if err := c.disk.checkNow(closingBytes); err != nil {
 		c.warn(fmt.Errorf("idempotency records were not flushed from the log to tables: %w", err))
 		return nil
 	}

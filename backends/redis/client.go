@@ -61,17 +61,7 @@ type driverClient struct{ driver driver.UniversalClient }
 // in a cluster, and dialing a few times. After as many failed dials as PoolSize, the
 // client only dials once a second.
 func newClient(o *Options) client {
-	shared := driver.UniversalOptions{
-		Addrs: o.Addresses, MasterName: o.MasterName,
-		Username: o.Username, Password: o.Password.Reveal(), SentinelPassword: o.SentinelPassword.Reveal(),
-		DB: o.DB, Dialer: o.Dial,
-		DialTimeout: o.Timeout, ReadTimeout: o.Timeout, WriteTimeout: o.Timeout,
-		ContextTimeoutEnabled: true,
-		PoolTimeout:           o.Timeout,
-		PoolSize:              o.PoolSize, MinIdleConns: o.MinIdleConns, PipelinePoolSize: -1,
-		DialerRetries: 5, DialerRetryTimeout: dialPause, MaxRetries: -1, MaxRedirects: 1,
-		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-	}
+	shared := sharedOptions(o)
 	if !o.MayLoseRecords {
 		// A restart or a failover can bring other settings, which must be known before the first call.
 		shared.OnConnect = func(ctx context.Context, conn *driver.Conn) error {
@@ -82,12 +72,42 @@ func newClient(o *Options) client {
 			return o.admit(server)
 		}
 	}
+	return connect(o, shared)
+}
+
+// newRetryingClient returns a client that accepts any server, and repeats a pipeline up to Options.MaxRetries times.
+func newRetryingClient(o *Options) client {
+	shared := sharedOptions(o)
+	if o.cluster() {
+		shared.MaxRedirects += o.MaxRetries // The driver counts the retries in a cluster among them.
+	} else if o.MaxRetries > 0 {
+		shared.MaxRetries = o.MaxRetries
+	}
+	return connect(o, shared)
+}
+
+func sharedOptions(o *Options) *driver.UniversalOptions {
+	shared := &driver.UniversalOptions{
+		Addrs: o.Addresses, MasterName: o.MasterName,
+		Username: o.Username, Password: o.Password.Reveal(), SentinelPassword: o.SentinelPassword.Reveal(),
+		DB: o.DB, Dialer: o.Dial,
+		DialTimeout: o.Timeout, ReadTimeout: o.Timeout, WriteTimeout: o.Timeout,
+		ContextTimeoutEnabled: true,
+		PoolTimeout:           o.Timeout,
+		PoolSize:              o.PoolSize, MinIdleConns: o.MinIdleConns, PipelinePoolSize: -1,
+		DialerRetries: 5, DialerRetryTimeout: dialPause, MaxRetries: -1, MaxRedirects: 1,
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+	}
 	if o.PasswordFile != "" {
 		shared.CredentialsProviderContext = func(context.Context) (string, string, error) {
 			password, err := secret.ReadFile(o.PasswordFile)
 			return o.Username, password.Reveal(), err
 		}
 	}
+	return shared
+}
+
+func connect(o *Options, shared *driver.UniversalOptions) client {
 	switch {
 	case o.cluster():
 		options := shared.Cluster()

@@ -1,6 +1,10 @@
-// Package redis stores idempotency records in Redis, or in another server that supports EVALSHA, such as Valkey.
-// Any number of coordinators share the records. The server may be a single server, a primary behind Sentinel, or a
-// Redis Cluster.
+// Package redis keeps the responses of requests with an idempotency key in Redis, or in a compatible server such as
+// Valkey. Any number of coordinators share them. The server may be a single server, a primary behind Sentinel, or a
+// Redis Cluster. It may lose any entry of Responses, so none of its settings matters.
+//
+// # Records
+//
+// Before coord.ClusterVersion9, a Store decides the requests instead, and all that follows is about it.
 //
 // Each call runs one script on one key, atomically and by the server's clock. Calls that arrive while a pipeline is
 // in flight are sent together in the next pipeline; a single call is sent at once. Every script is

@@ -180,15 +180,6 @@ func (s *Store) Ping(ctx context.Context) error {
 	return nil
 }
 
-// TryConnection is like Ping on new connections. Those of the pool outlive their credentials.
-func (s *Store) TryConnection(ctx context.Context) error {
-	fresh := &Store{opts: s.opts, where: s.where}
-	fresh.opts.MinIdleConns = 0
-	fresh.client = newClient(&fresh.opts)
-	defer fresh.client.Close()
-	return fresh.Ping(ctx)
-}
-
 func (s *Store) unavailable(what string, err error) error {
 	return fmt.Errorf("%w: %s (Redis at %s): %w", coord.ErrIdempotencyUnavailable, what, s.where, err)
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/reindex"
 	"github.com/pairdb/coordinator/coord/internal/repair"
+	"github.com/pairdb/coordinator/coord/internal/response"
 	"github.com/pairdb/coordinator/coord/internal/storename"
 	"github.com/pairdb/coordinator/coord/internal/txn"
 	"github.com/pairdb/coordinator/coord/internal/unique"
@@ -55,7 +56,7 @@ type Coordinator struct {
 	Watches      *watch.Hub
 	Backups      *backup.Service
 	Idempotency  *storename.Selector // Idempotency checks and changes the cluster's idempotency store.
-	// Records is the idempotency store on the storage nodes, whether or not requests use that store.
+	// Records is the idempotency store on the storage nodes.
 	Records coord.Idempotency
 
 	handoff   *handoff.Handoff
@@ -114,27 +115,39 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		ReadTimeout: o.ReadTimeout, AwaitRepair: o.AwaitRepair,
 		TombstoneGrace: o.TombstoneGrace, Events: o.Events, Nested: true, Conflict: c.HotKeys.Conflict,
 	}
-	// The steps on records have their own Executor, which shares no queue with requests.
-	steps := kv.New(state, hints, keys)
-	receipts := receipt.Lifetime{TTL: o.IdempotencyTTL}
-	records := receipt.NewStore(steps, state.Tenants, receipts)
-	c.Records = records
 	c.horizon = horizon.New(state, o.checkStamps())
+	receipts := receipt.Lifetime{TTL: o.IdempotencyTTL}
+	placeholders := gc.NewPlaceholders(state, o.TombstoneGrace)
+	locks := txn.Options{
+		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
+		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
+		Conflict: c.HotKeys.Conflict, Placeholder: placeholders.Add,
+		Permit: state.Tenants.AwaitPermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
+		ClusterVersion: func() coord.ClusterVersion { return state.View().Topology.ClusterVersion() },
+	}
+
+	// The steps on records have their own Executor and Manager, which share no queue with requests, and have no records
+	// themselves. So no call leads back to its caller.
+	steps := kv.New(state, hints, keys)
+	lockedSteps := txn.New(steps, locks)
+	records := receipt.NewStore(lockedSteps, state.Tenants, receipt.Options{
+		Lifetime: receipts, NodesDecide: c.nodesDecide, Uncounted: o.Responses != nil,
+	})
+	c.Records = records
 	c.Idempotency = storename.New(state, o.stores(records, c.horizon))
-	c.stores = upgrade.Stores{Name: c.Idempotency.Name, Former: o.FormerRecords}
+	c.stores = upgrade.Stores{
+		TTL: o.IdempotencyTTL, Overlap: o.IdempotencyTTL + o.WriteTimeout,
+		PreviousPlace: o.PreviousPlace, Former: o.FormerRecords,
+	}
+
 	keys.Reserve = c.Idempotency.Reserve
 	keys.Prepare = c.Idempotency.Prepare
 	keys.Nested = false
 	c.KV = kv.New(state, hints, keys)
 	scanner := rangescan.Scanner{Cluster: state, Keys: c.KV}
-	placeholders := gc.NewPlaceholders(state, o.TombstoneGrace)
-	transactions := txn.New(c.KV, txn.Options{
-		DefaultLevel: o.DefaultLevel, WriteTimeout: o.WriteTimeout, ReadTimeout: o.ReadTimeout, Receipts: receipts,
-		NodeID: state.Identity.Name, Wall: state.Clock.Wall, Report: state.Report, AdmitStamp: c.horizon.Admit,
-		Conflict: c.HotKeys.Conflict, Scan: scanner.Scan, EndClaims: scanner.EndClaims, Placeholder: placeholders.Add,
-		Permit: state.Tenants.AwaitPermit, CheckInvariants: o.CheckInvariants, AlwaysLock: o.AlwaysLock,
-		ClusterVersion: func() coord.ClusterVersion { return state.View().Topology.ClusterVersion() },
-	})
+	locks.Scan = scanner.Scan
+	locks.EndClaims = scanner.EndClaims
+	transactions := txn.New(c.KV, locks)
 	c.Queries = &query.Runner{Cluster: state, Executor: c.KV, Settle: transactions.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}
 	c.Transactions = &unique.Enforcer{
@@ -142,8 +155,13 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	}
 	c.Writes = &write.Writer{
 		Cluster: state, HotKeys: c.HotKeys, Keys: c.KV, Transactions: transactions, Unique: c.Transactions,
-		ReserveRecord: c.Idempotency.Reserve, PeekRecord: records.Peek, AdmitStamp: c.horizon.Admit,
+		Records: records, Former: o.FormerRecords, ReserveRecord: c.Idempotency.Reserve, AdmitStamp: c.horizon.Admit,
 		WriteTimeout: o.WriteTimeout, DefaultLevel: o.DefaultLevel, IdempotencyTTL: o.IdempotencyTTL,
+	}
+	if o.Responses != nil {
+		c.Writes.Responses = response.New(response.Options{
+			Store: o.Responses, Acquire: c.Idempotency.Retire, Report: state.Report,
+		})
 	}
 	c.Repairs = repair.New(state, c.KV, repair.Options{
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
@@ -187,9 +205,9 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
 	for _, run := range []task{
-		state.Run, hints.Run, steps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run,
+		state.Run, hints.Run, steps.Run, lockedSteps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run,
 		c.Backups.Run, detector.Run, c.lease.run, placeholders.Run,
-		c.onceAwake(c.Idempotency.Run), c.onceAwake(c.horizon.Run),
+		c.onceAwake(c.Idempotency.Run), c.onceAwake(c.horizon.Run), c.watchResponses,
 	} {
 		c.background.Go(func() { run(running) })
 	}
@@ -209,6 +227,23 @@ func (c *Coordinator) onceAwake(run task) task {
 	}
 }
 
+func (c *Coordinator) nodesDecide() bool { return c.Cluster.View().Topology.NodesDecide() }
+
+// watchResponses runs the cache of responses, if there is one, from when the nodes decide until ctx ends.
+func (c *Coordinator) watchResponses(ctx context.Context) {
+	if c.Writes.Responses == nil {
+		return
+	}
+	for v := c.Cluster.View(); !v.Topology.NodesDecide(); v = c.Cluster.View() {
+		select {
+		case <-v.Superseded():
+		case <-ctx.Done():
+			return
+		}
+	}
+	c.Writes.Responses.Run(ctx)
+}
+
 // Close rejects new operations, waits for the running operations or the end of ctx, and closes the replicas.
 func (c *Coordinator) Close(ctx context.Context) error {
 	if c.closed.Swap(true) {
@@ -218,6 +253,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	// handoff stops last, because the remaining writes may leave hints.
 	err := c.Transactions.Drain(ctx)
 	err = errors.Join(err, c.Cluster.InFlight.Drain(ctx))
+	c.Writes.Close()
 	c.stop()
 	c.background.Wait()
 	return errors.Join(err, c.Cluster.Disconnect(), c.Cluster.Identity.Release())

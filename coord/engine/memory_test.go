@@ -93,10 +93,9 @@ func startOnMemoryFor(tb testing.TB, path coord.CommitPath) *engine.Coordinator 
 		nodes[id] = &memory{Empty: fakenode.Empty{ID: id}, data: map[string]coord.Version{}}
 	}
 	e, err := engine.New(ctx, engine.Options{
-		Identity: identity, Metadata: metadata, Idempotency: struct{ coord.Idempotency }{}, // no request has a key
-		IdempotencyPlaces: engine.IdempotencyPlaces{IdempotencyPlace: coord.ClusterStore},
-		Connect:           func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
-		AlwaysLock:        path == coord.PathForced,
+		Identity: identity, Metadata: metadata,
+		Connect:    func(n coord.StorageNode) (coord.Replica, error) { return nodes[n.ID], nil },
+		AlwaysLock: path == coord.PathForced,
 	})
 	must.Succeed(tb, err)
 	tb.Cleanup(func() { must.Succeed(tb, e.Close(context.Background())) })

@@ -240,8 +240,8 @@ func TestCatalog_NewClusterIsFoundedWithTheFirstTenant(t *testing.T) {
 		late.Start()
 		_, err := e.Tenants.CreateTenant(t.Context(), coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 3})
 		c.Must(err)
-		if got := c.Topology(); got.Node(late.ID).UUID == "" || got.Idempotency.Current.ID == "" {
-			t.Errorf("the topology lacks a disk or the idempotency store: %+v", got)
+		if got := c.Topology(); got.Node(late.ID).UUID == "" || got.Founding() {
+			t.Errorf("the topology lacks a disk: %+v", got)
 		}
 	})
 }

@@ -28,7 +28,11 @@ type Options struct {
 	// Tokens is set if requests need access tokens. The coordinator then keeps its lease on the revocations, and uses
 	// no tenant before it knows the revocations that precede the tenant.
 	Tokens bool
-	// Idempotency keeps the idempotency records. The default is the store on the storage nodes, Coordinator.Records.
+	// Responses keeps copies of finished idempotency records, and may be nil. With it, the records on the storage nodes
+	// count towards no quota.
+	Responses coord.Responses
+	// Idempotency keeps the idempotency records until coord.Topology.NodesDecide, and is then closed, before the first
+	// use of Responses. The default is the store on the storage nodes, Coordinator.Records.
 	Idempotency coord.Idempotency
 	IdempotencyPlaces
 	// FormerRecords is nil unless Metadata is Postgres.
@@ -166,8 +170,7 @@ func (o *Options) stores(onNodes *receipt.Store, stamps *horizon.Collector) stor
 	}
 	stores := storename.Options{
 		Store: at(o.Idempotency, o.IdempotencyPlace), Overlap: o.IdempotencyTTL + o.WriteTimeout,
-		Stamped: onNodes, AdmitStamp: stamps.Admit, Prepare: onNodes.Prepare, Copies: onNodes,
-		Former: o.FormerRecords,
+		Nodes: onNodes, AdmitStamp: stamps.Admit, Prepare: onNodes.Prepare, Former: o.FormerRecords,
 	}
 	if o.PreviousPlace != "" {
 		stores.Previous = at(o.PreviousIdempotency, o.PreviousPlace)

@@ -65,6 +65,9 @@ func grow(found coord.State, _ time.Time) (coord.Mutation, any) {
 func growLarge(t *testing.T, e *engine.Coordinator, idempotencyKey string) error {
 	req := coord.UpdateRequest{Tenant: cluster.Tenant, Key: "k", Update: grow, NeedsValue: true}
 	req.IdempotencyKey = idempotencyKey
+	if idempotencyKey != "" {
+		req.Cost = coord.MaxValueBytes // A smaller request would run as a transaction.
+	}
 	req.Encode = func(any) []byte { return []byte("grown") }
 	req.Decode = func([]byte) (any, error) { return nil, nil }
 	_, err := e.Writes.Update(t.Context(), coord.Free{}, req)
@@ -77,9 +80,9 @@ func TestKV_LoneClientOnSlowLinks(t *testing.T) {
 		idempotencyKey string
 		fetches        int64
 	}{
-		"longer than a round":       {takes: 80 * time.Millisecond, fetches: 1},
-		"longer than every wait":    {takes: 2 * time.Second, fetches: 2},
-		"longer than a reservation": {takes: 1500 * time.Millisecond, idempotencyKey: "once", fetches: 2},
+		"longer than a round":    {takes: 80 * time.Millisecond, fetches: 1},
+		"longer than every wait": {takes: 2 * time.Second, fetches: 2},
+		"with a record":          {takes: 1500 * time.Millisecond, idempotencyKey: "once", fetches: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T) {

@@ -20,9 +20,17 @@ var ErrOlderCopy = errors.New("an older copy")
 const HashBytes = 20
 
 // Hash identifies the idempotency record of a request, without revealing the tenant or the key.
-func Hash(k *coord.IdempotentRequest) [HashBytes]byte {
-	b := make([]byte, 0, 128)
-	for _, part := range [...]string{k.Tenant, k.Key, k.IdempotencyKey} {
+func Hash(k *coord.IdempotentRequest) [HashBytes]byte { return hash(k.Tenant, k.Key, k.IdempotencyKey) }
+
+// EntryName returns the name of a request's entry in coord.Responses, given the id of the cluster.
+func EntryName(cluster string, k *coord.IdempotentRequest) string {
+	name := hash(cluster, k.Tenant, k.Key, k.IdempotencyKey)
+	return string(name[:])
+}
+
+func hash(parts ...string) [HashBytes]byte {
+	b := make([]byte, 0, 256)
+	for _, part := range parts {
 		// A length before each hashed string makes the encoding unambiguous.
 		b = binary.AppendUvarint(b, uint64(len(part)))
 		b = append(b, part...)

@@ -74,7 +74,7 @@ func (g *clusterCommands) formatStatus(
 	}
 	notes = append(notes, upgradeNotes(a)...)
 	if stores := a.GetIdempotency(); stores.GetPrevious() != "" {
-		notes = append(notes, describeStores(stores))
+		notes = append(notes, describeOverlap(stores, coord.ClusterVersion(a.GetClusterVersion())))
 	}
 	var nodes []*pb.StorageNodeInfo
 	for _, n := range a.GetNodes() {

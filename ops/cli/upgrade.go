@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v3"
 
+	"github.com/pairdb/coordinator/coord"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -105,7 +106,10 @@ func (g *clusterCommands) idempotencyCommand() *cli.Command {
 	return &cli.Command{Name: "idempotency", Usage: "Change the store of idempotency records",
 		Commands: []*cli.Command{{
 			Name: "switch", Usage: "Make the store in the coordinator's idempotency block the cluster's store",
-			Description: `First give every coordinator the new store as idempotency, and the old one as
+			Description: `Only a cluster that has not finished its upgrade to version 9 needs this. In any
+other, change the idempotency block, and restart the coordinators.
+
+First give every coordinator the new store as idempotency, and the old one as
 previous_idempotency. After the switch, the old store is consulted for the
 longer ttl of the two. The command can be repeated.
 
@@ -127,10 +131,22 @@ func (g *clusterCommands) switchIdempotency(ctx context.Context, cmd *cli.Comman
 	if err != nil {
 		return err
 	}
+	if !a.GetChanged() && a.GetStores().GetCurrent() == "" {
+		return g.out.messagef(a, "Nothing to do: the storage nodes decide, so each coordinator can use any store.\n")
+	}
 	if !a.GetChanged() {
 		return g.out.messagef(a, "Nothing to do. %s\n", describeStores(a.GetStores()))
 	}
 	return g.out.messagef(a, "Switched. %s\n", describeStores(a.GetStores()))
+}
+
+// describeOverlap describes a cluster that still reads the records of a previous store.
+func describeOverlap(s *pb.IdempotencyStores, version coord.ClusterVersion) string {
+	if version < coord.ClusterVersion9 {
+		return describeStores(s)
+	}
+	return fmt.Sprintf("Idempotency records from before the upgrade are read from %q for about %v more.",
+		s.GetPrevious(), time.Duration(s.GetRemainingSeconds())*time.Second)
 }
 
 func describeStores(s *pb.IdempotencyStores) string {

@@ -38,13 +38,16 @@ func (c *coordinator) startEngine(ctx context.Context, k *core) error {
 	options.NodeID = c.cfg.NodeID
 	options.Metadata = k.stores.Metadata
 	options.Hints = k.stores.Metadata
-	if k.stores.Watched != nil {
-		options.Idempotency = k.stores.Watched
+	options.Responses = k.stores.Responses
+	if k.stores.Records != nil {
+		options.Idempotency = k.stores.Records
 	}
 	stores := storeOptions(k.cfg, c.guard, c.health, c.log)
 	options.IdempotencyPlace = stores.Place()
-	if stores.Previous != nil {
+	if k.stores.Previous != nil {
 		options.PreviousIdempotency = k.stores.Previous
+	}
+	if stores.Previous != nil {
 		options.PreviousPlace = stores.Previous.Place()
 	}
 	if store, ok := k.stores.Metadata.(*postgres.Store); ok {

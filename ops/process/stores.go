@@ -88,23 +88,35 @@ func measureStores(page *metrics.Set, current func() *backends.Stores) {
 			uint64(transactions))
 		w.Counter("coordinator_metadata_topology_bytes_total",
 			"Bytes of topologies read from the metadata store and written to it.", uint64(bytes))
-		if s.Watched != nil {
-			w.Counter("coordinator_idempotency_losses_total",
-				"Checks that found that the idempotency store has lost records.", s.Watched.Losses())
+		if s.Records != nil {
+			measureIdempotency(w, s)
 		}
 	})
 	s := current()
 	if store, ok := s.Metadata.(*postgres.Store); ok {
 		page.Pool("metadata", store.PoolStats)
 	}
-	if records, ok := s.Idempotency.(*redis.Store); ok {
-		page.Collect(func(w *metrics.Writer) {
-			stats := records.Stats()
-			w.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.", stats.RoundTrips)
-			w.Counter("coordinator_idempotency_retries_total",
-				"Operations on records that were sent to Redis again.", stats.Retries)
-			w.Gauge("coordinator_idempotency_queued",
-				"Operations on records that wait to be sent to Redis.", float64(stats.Queued))
-		})
+}
+
+// measureIdempotency writes the metrics of Redis or Badger. Most of them change only before cluster version 9.
+func measureIdempotency(w *metrics.Writer, s *backends.Stores) {
+	var losses uint64
+	var stats redis.Stats
+	if watched := s.Records.Opened(); watched != nil {
+		losses = watched.Losses()
+		if records, ok := watched.Idempotency.(*redis.Store); ok {
+			stats = records.Stats()
+		}
+	}
+	w.Counter("coordinator_idempotency_losses_total",
+		"Checks that found that the idempotency store has lost records.", losses)
+
+	if responses, ok := s.Responses.(*redis.Responses); ok {
+		w.Counter("coordinator_idempotency_round_trips_total", "Pipelines sent to Redis.",
+			stats.RoundTrips+responses.RoundTrips())
+		w.Counter("coordinator_idempotency_retries_total",
+			"Operations on records that were sent to Redis again.", stats.Retries)
+		w.Gauge("coordinator_idempotency_queued",
+			"Operations on records that wait to be sent to Redis.", float64(stats.Queued))
 	}
 }

@@ -128,7 +128,7 @@ func (k *core) peers(ctx context.Context, g *guard) (peers []verdict.Peer) {
 		}
 	}
 	addStore("metadata", k.stores.Metadata)
-	addStore("idempotency", k.stores.Idempotency)
+	addStore("idempotency", k.stores.Responses)
 	for _, n := range k.engine.Status(ctx).Nodes {
 		if k.nodes[n.ID] == nil && n.Unavailable == nil {
 			options := storage.Options{Address: n.Address(), NodeID: n.ID, TLS: g.Storage}

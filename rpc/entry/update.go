@@ -89,8 +89,8 @@ func (g *Gate) startUpdate(
 	}
 
 	// Slots limit how many values of unknown size a tenant fetches at once. A lease is known to be small.
-	// With a stamp or under a unique index, the update runs as a transaction, which fetches the value in any case.
-	fetches := update.NeedsValue || r.Stamp != 0 || g.Checker.hasUniqueIndex(r.Tenant, r.Key)
+	// With an idempotency key or under a unique index, the update is a transaction, which fetches the value anyway.
+	fetches := update.NeedsValue || r.IdempotencyKey != "" || g.Checker.hasUniqueIndex(r.Tenant, r.Key)
 	if fetches && !update.Lease {
 		mayFetch := o.awaitSlot()
 		if !mayFetch {

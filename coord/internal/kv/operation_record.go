@@ -21,8 +21,8 @@ type preparedStore interface {
 
 // copiedStore is a result of Options.Reserve whose records no backup can read.
 type copiedStore interface {
-	// Copy stores an assigned record on the storage nodes.
-	Copy(context.Context, coord.IdempotentRequest, coord.IdempotencyRecord) error
+	// CopyToNodes stores an assigned record on the storage nodes, and returns the record that the attempt must follow.
+	CopyToNodes(context.Context, coord.IdempotentRequest, coord.IdempotencyRecord) (coord.IdempotencyRecord, error)
 }
 
 // startStoreStep starts one call on the operation's idempotency record, and returns at once. Only a call that may block
@@ -96,7 +96,7 @@ func (o *operation) runStoreStep(step protocol.StoreStep, store coord.Idempotenc
 			err = store.Retract(ctx, o.record, args.Attempt, args.Version)
 		}
 		if copied, ok := store.(copiedStore); ok && err == nil && record.State == coord.RecordAssigned {
-			err = o.copyRecord(ctx, copied, record, args.Level)
+			record, err = o.copyRecord(ctx, copied, record, args.Level)
 		}
 	})
 	if fault != nil {
@@ -110,15 +110,17 @@ func (o *operation) runStoreStep(step protocol.StoreStep, store coord.Idempotenc
 // record, and a retry after the restore would apply it again.
 func (o *operation) copyRecord(
 	ctx context.Context, store copiedStore, record coord.IdempotencyRecord, level coord.Level,
-) error {
+) (coord.IdempotencyRecord, error) {
 	if level != coord.One {
-		return store.Copy(ctx, o.record, record)
+		return store.CopyToNodes(ctx, o.record, record)
 	}
 	// The caller has chosen to write without a quorum, which the copy needs.
 	ctx, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
 	defer cancel()
-	_ = store.Copy(ctx, o.record, record)
-	return nil
+	if decided, err := store.CopyToNodes(ctx, o.record, record); err == nil {
+		return decided, nil
+	}
+	return record, nil
 }
 
 // failStoreStep ends a call of the store that has panicked, which fails this request and not the process.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/idempotency"
 )
 
 // idempotentUpdate is the state of an update with an idempotency key. Such an update has one request. The idempotency
@@ -31,12 +32,6 @@ const completionWait = time.Second
 
 var errOutcomeUnknown = fmt.Errorf("%w: the first attempt got no response, and the key has changed too often since "+
 	"to tell whether it took effect; do not retry, but read the key", coord.ErrOutcomeUnknown)
-
-// These constants are the first byte of a response in an idempotency record.
-const (
-	responseUnchanged = iota // The update left the key as it was, for example because its condition failed.
-	responseChanged
-)
 
 // RecordArguments implements Recorder.
 func (u *Update) RecordArguments() RecordArguments {
@@ -122,11 +117,11 @@ func (u *Update) recordDecision(fx *Effects) {
 	own.record = coord.IdempotencyRecord{Attempt: own.attempt}
 	if changes {
 		own.record.Version = p.decision.next.Head
-		own.record.Response = append([]byte{responseChanged}, response...)
+		own.record.Response = append([]byte{idempotency.WithVersion}, response...)
 	} else {
 		// A record needs a version. The ballot stands in for it, and is unique too.
 		own.record.Version = coord.Head{Timestamp: p.ballot.Timestamp, Writer: p.ballot.Writer, Clock: p.ballot.Clock}
-		own.record.Response = append([]byte{responseUnchanged}, response...)
+		own.record.Response = append([]byte{idempotency.WithoutVersion}, response...)
 	}
 	own.writing = true
 	fx.Store = StepAssignVersion
@@ -166,7 +161,7 @@ func (u *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 	own := u.idempotent
 	p := &u.proposer
 	assigned := record.State == coord.RecordAssigned
-	changesNothing := len(record.Response) > 0 && record.Response[0] == responseUnchanged
+	changesNothing := len(record.Response) > 0 && record.Response[0] == idempotency.WithoutVersion
 
 	recognizes := u.requests[0].Request.Recognizes
 	if record.Fingerprint != own.fingerprint && recognizes != nil && recognizes(record.Fingerprint) {
@@ -225,24 +220,11 @@ func (u *Update) reserved(record coord.IdempotencyRecord, now Instant, fx *Effec
 
 // respondFrom takes the update's result from the response that is stored in an idempotency record.
 func (u *Update) respondFrom(record *coord.IdempotencyRecord) {
-	if len(record.Response) == 0 {
-		u.proposer.fail(fmt.Errorf("%w: idempotency record without a response", coord.ErrCorrupt))
-		return
-	}
-	response, err := u.requests[0].Request.Decode(record.Response[1:])
+	result, err := idempotency.Result(record, u.requests[0].Request.Decode)
 	if err != nil {
-		u.proposer.fail(fmt.Errorf("response in idempotency record: %w", err))
+		u.proposer.fail(err)
 		return
 	}
-
-	result := coord.UpdateResult{
-		Response:  response,
-		Clock:     record.Version.Clock,
-		Duplicate: record.Attempt != u.idempotent.attempt,
-	}
-	// Without a change, the record's version is only a ballot, which no replica has stored.
-	if record.Response[0] != responseUnchanged {
-		result.Change = record.Version.Change()
-	}
+	result.Duplicate = record.Attempt != u.idempotent.attempt
 	u.results = []coord.UpdateResult{result}
 }

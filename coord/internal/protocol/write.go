@@ -87,7 +87,7 @@ func (w *Write) Prepare(env Environment, deadline Instant, req *coord.WriteReque
 	if req.IdempotencyKey != "" {
 		w.idempotent = true
 		w.record = writeRecord{
-			fingerprint: fingerprintOf(*req),
+			fingerprint: FingerprintOf(req),
 			attempt:     attempt,
 			rejection:   req.Rejection,
 			// A rejected request assigns no version, so only a lookup can tell whether it is a retry.
@@ -187,7 +187,9 @@ func (w *Write) Reply(phase Phase, i int, resp Response, now Instant, fx *Effect
 
 // resultOf returns the response to a write whose version enough replicas hold.
 func (p *ReplicaPlan) resultOf(v *coord.Version) coord.WriteResult {
-	return coord.WriteResult{Clock: v.Clock, Replicas: Needed(p.level, p.rf), Level: p.level, Change: v.Change()}
+	return coord.WriteResult{
+		Clock: v.Clock, Replicas: Needed(p.level, p.rf), Level: p.level, Change: v.Change(), Version: v.Head,
+	}
 }
 
 func (w *Write) succeed(fx *Effects) {

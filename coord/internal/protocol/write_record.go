@@ -159,10 +159,10 @@ func (w *Write) adoptVersion(record *coord.IdempotencyRecord, now Instant, fx *E
 	w.send(now, fx)
 }
 
-// fingerprintOf identifies what a request with an idempotency key does. A retry may use another level, but not
+// FingerprintOf identifies what a request with an idempotency key does. A retry may use another level, but not
 // another value, lifetime or operation. The hash includes the value's length, so that the bytes after the value
 // cannot be mistaken for a part of the value.
-func fingerprintOf(req coord.WriteRequest) coord.Fingerprint {
+func FingerprintOf(req *coord.WriteRequest) coord.Fingerprint {
 	h := sha256.New()
 	var head [9]byte
 	if req.Delete {

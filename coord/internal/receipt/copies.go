@@ -7,23 +7,27 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// A backup reads only the storage nodes. So if another store decides the requests, the nodes get a copy of each record
-// before a replica gets its version. A snapshot that has a write then has its record too.
+// Before coord.ClusterVersion9, Redis or Badger may decide the requests. The nodes then get a copy of each record
+// before a replica gets its version, so a snapshot that has a write has its record too.
 //
-// Redis and Badger can be read neither by tenant nor at the moment of a snapshot. The price is that with them, a write
-// with an explicit idempotency key makes about as many calls to the nodes as with the cluster store.
-//
-// A copy is never completed or retracted. After a restore, a retry finds out from the key's history what has become of
-// the version, as it does after a coordinator has died.
+// That store neither completes nor retracts the copy. After a restore or the upgrade, a retry finds out from the key's
+// history what has become of the version, as it does after a coordinator has died.
 
-// Copy keeps an assigned record of another store, unless the request has a record with a later version here.
-func (s *Store) Copy(ctx context.Context, request coord.IdempotentRequest, record coord.IdempotencyRecord) error {
+// Copy keeps a record of another store, unless the nodes know better. It returns the record that they have then.
+func (s *Store) Copy(
+	ctx context.Context, request coord.IdempotentRequest, record coord.IdempotencyRecord,
+) (coord.IdempotencyRecord, error) {
 	key, err := s.locate(ctx, &request)
 	if err != nil {
-		return err
+		return coord.IdempotencyRecord{}, err
 	}
 	update := s.update(key, coord.Invitation{}, &request, func(held *coord.IdempotencyRecord) bool {
-		if held.State != 0 && held.Version.Compare(&record.Version) >= 0 {
+		// While the other store decides, a later version means that it has retracted this one. The round can find a
+		// decision of the nodes only under the epoch of the upgrade, which this coordinator then knows.
+		order := held.Version.Compare(&record.Version)
+		isRetracted := order < 0 && !s.options.NodesDecide()
+		isCompleted := order == 0 && held.Level < record.Level
+		if held.State != 0 && !isRetracted && !isCompleted {
 			return false
 		}
 		*held = record
@@ -37,8 +41,7 @@ func (s *Store) Copy(ctx context.Context, request coord.IdempotentRequest, recor
 		change.Type = coord.TypeString
 		return change, response
 	}
-	_, err = recordOf(s.keys.Update(inKeyspace(ctx, &request), coord.Free{}, update))
-	return err
+	return recordOf(s.keys.Update(inKeyspace(ctx, &request), coord.Free{}, update))
 }
 
 // Restored returns the record that a restore may have brought for a request, or the zero record. It asks the nodes
@@ -48,7 +51,7 @@ func (s *Store) Restored(ctx context.Context, request coord.IdempotentRequest) (
 	if err != nil {
 		return coord.IdempotencyRecord{}, err
 	}
-	if !tenant.MayHaveRestoredRecords(time.Now(), s.lifetime.TTL) {
+	if !tenant.MayHaveRestoredRecords(time.Now(), s.options.Lifetime.TTL) {
 		return coord.IdempotencyRecord{}, nil
 	}
 	return s.find(ctx, &request)

@@ -19,13 +19,13 @@
 // An assignment may also arrive after another attempt has released or retracted its own. That assignment is then the
 // first: a retracted version can never take effect, and no replica receives a version before the version is assigned.
 //
-// The Store also has copies of the records of other stores, for backups (copies.go).
+// The Store also has copies of the records of other stores (copies.go).
 //
 // A record is the completion record of RIFL (Lee et al., "Implementing Linearizability at Large Scale and Low
 // Latency", 2015).
 //
-// The price of records that are keys is that a write with an idempotency key takes three round trips instead of two,
-// and a conditional write five. A write with a stamp avoids that (see package write).
+// The price of records that are keys is that a put with an idempotency key takes three round trips instead of two.
+// A put with a stamp avoids that, and a conditional write commits its record in a transaction (see package write).
 //
 // The command "make test PART=receipt" tests this package.
 package receipt

@@ -11,14 +11,14 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/coord/idempotency"
-	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/ring"
 )
 
 // Keys runs operations on keys. The operations are steps of a request that was already admitted, so they must not wait
-// for the tenant's limits or for the request's key, and must run during a shutdown.
+// for the tenant's limits or for the request's key, and must run during a shutdown. They must wait for locks,
+// because a transaction may have committed a record that it has yet to unlock.
 type Keys interface {
-	Read(context.Context, coord.Meter, coord.ReadRequest, protocol.ReadOptions) (coord.ReadResult, error)
+	Read(context.Context, coord.Meter, coord.ReadRequest) (coord.ReadResult, error)
 	Update(context.Context, coord.Meter, coord.UpdateRequest) (coord.UpdateResult, error)
 	StartUpdate(context.Context, coord.Meter, coord.UpdateRequest, func(coord.UpdateResult, error))
 	Prepare(coord.UpdateRequest)
@@ -33,9 +33,18 @@ type Tenants interface {
 // Store implements coord.Idempotency on the storage nodes, for any number of coordinators. Every step needs a quorum
 // of the record's replicas, whatever the consistency level of the request. An error also wraps the cause.
 type Store struct {
-	keys     Keys
-	tenants  Tenants
-	lifetime Lifetime
+	keys    Keys
+	tenants Tenants
+	options Options
+}
+
+// Options configures a Store.
+type Options struct {
+	Lifetime Lifetime
+	// NodesDecide is coord.Topology.NodesDecide for the newest topology that the coordinator knows.
+	NodesDecide func() bool
+	// Uncounted keeps the records without a stamp out of the tenants' quotas, once the nodes decide.
+	Uncounted bool
 }
 
 // inKeyspace keeps a request's record out of a later tenant with the same id.
@@ -44,8 +53,30 @@ func inKeyspace(ctx context.Context, request *coord.IdempotentRequest) context.C
 }
 
 // NewStore returns a Store.
-func NewStore(keys Keys, tenants Tenants, lifetime Lifetime) *Store {
-	return &Store{keys, tenants, lifetime}
+func NewStore(keys Keys, tenants Tenants, options Options) *Store {
+	return &Store{keys, tenants, options}
+}
+
+// Place returns where a request has its record.
+func (s *Store) Place(tenant *coord.Tenant, request coord.IdempotentRequest) coord.RecordPlace {
+	return coord.RecordPlace{Key: keyIn(tenant, request), Type: s.typeOf(&request)}
+}
+
+// typeOf returns the type of a record's value, which decides whether it counts towards a quota.
+func (s *Store) typeOf(request *coord.IdempotentRequest) coord.ValueType {
+	if s.options.Uncounted && request.Stamp == 0 && s.options.NodesDecide() {
+		return coord.TypeString
+	}
+	return coord.ReceiptType
+}
+
+// decode decodes a stored record. Once the nodes decide, a seal that refers to another store counts as no record.
+func (s *Store) decode(value []byte) (coord.IdempotencyRecord, error) {
+	record, err := idempotency.Decode(value)
+	if record.Version.Writer.ID == coord.MovedSeal && s.options.NodesDecide() {
+		return coord.IdempotencyRecord{}, nil
+	}
+	return record, err
 }
 
 // Key returns the internal key of a request's record, without a hash tag.
@@ -127,16 +158,16 @@ func (s *Store) Peek(ctx context.Context, request *coord.IdempotentRequest) (coo
 	}
 	read, err := s.keys.Read(inKeyspace(ctx, request), coord.Free{}, coord.ReadRequest{
 		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: key, Level: coord.Quorum,
-	}, protocol.ReadOptions{})
+	})
 	switch found := read.State(err == nil); {
 	case errors.Is(err, coord.ErrKeyNotFound):
 		return coord.IdempotencyRecord{}, nil
 	case err != nil:
 		return coord.IdempotencyRecord{}, fmt.Errorf("%w: %w", coord.ErrIdempotencyUnavailable, err)
-	case s.lifetime.Of(request.Stamp).MayHaveEnded(&found, read.Now):
+	case s.options.Lifetime.Of(request.Stamp).MayHaveEnded(&found, read.Now):
 		return s.change(ctx, request, keep)
 	default:
-		return idempotency.Decode(found.Value)
+		return s.decode(found.Value)
 	}
 }
 
@@ -240,7 +271,8 @@ const usualRecordBytes = 160
 func (s *Store) update(
 	key string, round coord.Invitation, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool,
 ) coord.UpdateRequest {
-	lifetime := s.lifetime.Of(request.Stamp)
+	lifetime := s.options.Lifetime.Of(request.Stamp)
+	valueType := s.typeOf(request)
 	return coord.UpdateRequest{
 		Tenant: coord.TenantOfKeyspace(request.Tenant), Key: key, NeedsValue: true, Fence: request.Stamp.End(),
 		Joins: round,
@@ -249,7 +281,7 @@ func (s *Store) update(
 			holds := lifetime.Holds(&found)
 			if holds {
 				var err error
-				if record, err = idempotency.Decode(found.Value); err != nil {
+				if record, err = s.decode(found.Value); err != nil {
 					return coord.Mutation{}, err
 				}
 			}
@@ -260,6 +292,7 @@ func (s *Store) update(
 				return coord.Mutation{}, record
 			}
 			set := Set(idempotency.Append(make([]byte, 0, usualRecordBytes), &record))
+			set.Type = valueType
 			// Full disks must not stop a deletion, or the end of a request.
 			set.Auxiliary = holds || record.Version.Tombstone
 			return set, record

@@ -15,27 +15,35 @@ import (
 func (s *Selector) nameFirst(ctx context.Context, next *coord.Topology) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if name, err := s.Name(ctx, next); err == nil {
+	if name, err := s.first().name(ctx, next); err == nil {
 		next.Idempotency = coord.IdempotencyStores{Current: name, Since: next.Epoch}
 	}
 }
 
-// Name returns the name of the store that a cluster gets if it names none, and gives that store a name if it has none.
-func (s *Selector) Name(ctx context.Context, t *coord.Topology) (coord.StoreName, error) {
-	return s.first().name(ctx, t)
-}
-
 func unnamed(t *coord.Topology) bool {
-	return t.Version > 0 && t.Idempotency.Current.ID == ""
+	return t.Version > 0 && t.Idempotency.Current.ID == "" && !t.NodesDecide()
 }
 
 // Switch makes Options.Store the cluster's store, and returns what the topology names afterwards. The store that the
 // cluster has used must be Options.Previous, and is consulted for Options.Overlap. With discard, the records of all
 // other stores are given up at once instead. Switch can be repeated after any error.
+//
+// Once the nodes decide, Switch can only discard the records from before the upgrade. Otherwise it names no store.
 func (s *Selector) Switch(ctx context.Context, discard bool) (names coord.IdempotencyStores, changed bool, err error) {
 	err = s.cluster.ChangeTopology(ctx, func(t *coord.Topology) (step coord.TopologyStep, err error) {
 		if t.Version == 0 {
 			return step, fmt.Errorf("%w: start all storage nodes first", coord.ErrNotFounded)
+		}
+		if t.NodesDecide() {
+			names = coord.IdempotencyStores{}
+			changed = discard && t.Idempotency.Previous.ID != ""
+			if !changed {
+				return step, cluster.ErrRepeated
+			}
+			step.Next = topology.NextVersion(t)
+			err = s.endOverlap(ctx, &step.Next.Idempotency)
+			names = step.Next.Idempotency
+			return step, err
 		}
 		name, err := s.options.Store.name(ctx, t)
 		if err != nil {

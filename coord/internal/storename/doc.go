@@ -1,4 +1,5 @@
 // Package storename makes all coordinators use the idempotency store that the topology names, and changes that store.
+// That matters only before coord.ClusterVersion9, whose upgrade is a last change, to the storage nodes (copies.go).
 //
 // The invariant: all attempts at one request are decided by one record, whichever coordinators receive the attempts.
 //

@@ -22,7 +22,7 @@ const (
 )
 
 // Run checks the stores' names periodically and after each change of the topology, names the cluster's first store,
-// and ends the overlap after a change, until ctx ends.
+// and ends the overlap after a change, until ctx ends. Once the nodes decide, it only ends the last overlap.
 func (s *Selector) Run(ctx context.Context) {
 	var seen coord.IdempotencyStores
 	var seenAt time.Time
@@ -34,10 +34,20 @@ func (s *Selector) Run(ctx context.Context) {
 			seenAt = time.Now()
 		}
 		err := s.check(ctx, &v.Topology)
+		if nodesDecide(s.cluster) {
+			err = nil // The check may have met a store that was closed meanwhile.
+		}
 		if fmt.Sprint(err) != fmt.Sprint(s.Rejection()) {
 			s.cluster.Report(ctx, "check the idempotency store; requests with an idempotency key are rejected", err)
 		}
 		s.rejection.Store(&err)
+		if v.Topology.NodesDecide() {
+			s.Retire()
+		}
+		if v.Topology.NodesDecide() && seen.Previous.ID == "" {
+			return
+		}
+
 		// Only this process's monotonic clock measures the overlap, so no wall clock can shorten the overlap.
 		waited := time.Since(seenAt)
 		if unnamed(&v.Topology) ||
@@ -74,7 +84,7 @@ func (s *Selector) Rejection() error {
 
 // check identifies the configured stores, and returns the next result of Rejection.
 func (s *Selector) check(ctx context.Context, t *coord.Topology) error {
-	if t.Idempotency.Current.ID == "" {
+	if t.Idempotency.Current.ID == "" || t.NodesDecide() {
 		return nil
 	}
 	identify := func(store *Store) error {
@@ -109,18 +119,25 @@ func (s *Selector) advance(ctx context.Context, seen coord.IdempotencyStores, wa
 		case names.Remaining > waited:
 			names.Remaining -= waited
 		default:
-			// The table goes first, because afterwards nothing would remember it. Its records have expired.
-			if s.former.is(names.Previous) {
-				if err := s.options.Former.Drop(ctx); err != nil {
-					return coord.TopologyStep{}, err
-				}
+			if err := s.endOverlap(ctx, names); err != nil {
+				return coord.TopologyStep{}, err
 			}
-			names.Previous = coord.StoreName{}
-			names.Remaining = 0
 		}
 		if next.Idempotency == t.Idempotency {
 			return coord.TopologyStep{}, cluster.ErrUnchanged
 		}
 		return coord.TopologyStep{Next: next}, nil
 	})
+}
+
+// endOverlap removes the previous store from the names of the next topology.
+func (s *Selector) endOverlap(ctx context.Context, names *coord.IdempotencyStores) error {
+	// The table goes first, because afterwards nothing would remember it, or erase its records.
+	if s.former.is(names.Previous) {
+		if err := s.options.Former.Drop(ctx); err != nil {
+			return err
+		}
+	}
+	*names = coord.IdempotencyStores{Current: names.Current, Since: names.Since}
+	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,14 +21,13 @@ type Options struct {
 	Former coord.FormerRecords
 	// Overlap is how long the previous store is consulted after a change: the TTL, and the longest write.
 	Overlap time.Duration
-	// Stamped is the store on the storage nodes. It decides all requests with a stamp that AdmitStamp accepts.
-	Stamped    coord.Idempotency
+	// Nodes is the store on the storage nodes. It decides all requests with a stamp that AdmitStamp accepts, and all
+	// others once coord.Topology.NodesDecide.
+	Nodes      Copies
 	AdmitStamp func(coord.Stamp) error
 	// Prepare announces an assignment to the store on the storage nodes, and does not block.
 	// It returns that store, for the further steps of this attempt only.
 	Prepare func(coord.IdempotentRequest, coord.AttemptID) coord.Idempotency
-	// Copies is the store on the storage nodes, in its role for the records of other stores.
-	Copies Copies
 }
 
 // Selector leads each request to the store that decides the request. A Selector is safe for concurrent use.
@@ -36,16 +36,30 @@ type Selector struct {
 	options   Options
 	former    *Store                // former has Options.Former, or is nil.
 	rejection atomic.Pointer[error] // rejection is the result of the last check in Run, or nil.
+	retire    sync.Once
 }
 
 // New returns a Selector. Run must be running for a previous store to be dropped, and for a lost name to be restored.
 func New(c *cluster.Cluster, options Options) *Selector {
 	s := &Selector{cluster: c, options: options}
 	if options.Former != nil {
-		s.former = NewStore(options.Former, FormerPlace)
+		s.former = NewStore(options.Former, coord.FormerStore)
 	}
 	return s
 }
+
+// Retire closes the configured stores, and returns once they are closed. The nodes must decide by then.
+func (s *Selector) Retire() {
+	s.retire.Do(func() {
+		for _, store := range [...]*Store{s.options.Store, s.options.Previous} {
+			if store != nil {
+				s.cluster.Report(context.Background(), "close the idempotency records", store.records.Close())
+			}
+		}
+	})
+}
+
+func nodesDecide(c *cluster.Cluster) bool { return c.View().Topology.NodesDecide() }
 
 // first returns the store that is used while the topology names none.
 func (s *Selector) first() *Store { return cmp.Or(s.options.Previous, s.options.Store) }
@@ -99,8 +113,8 @@ func (s *Selector) mismatch(names *coord.IdempotencyStores) error {
 		coord.ErrOtherIdempotencyStore, want, have)
 }
 
-// sealWriter marks a version as a seal, whose timestamp is the epoch of the change. No node id has parentheses.
-const sealWriter = "(moved)"
+// sealWriter marks a version as a seal, whose timestamp is the epoch of the change.
+const sealWriter = coord.MovedSeal
 
 // Prepare takes the place of Reserve for a blind attempt, whose assignment will find any record. It never blocks.
 // Only the cluster store, which keeps no reservations, permits that. In all other cases, Prepare returns nil.
@@ -109,6 +123,9 @@ func (s *Selector) Prepare(key coord.IdempotentRequest, attempt coord.AttemptID)
 		if err := s.options.AdmitStamp(key.Stamp); err != nil {
 			return nil // Reserve returns the error.
 		}
+		return s.options.Prepare(key, attempt)
+	}
+	if nodesDecide(s.cluster) {
 		return s.options.Prepare(key, attempt)
 	}
 
@@ -130,14 +147,28 @@ func (s *Selector) Reserve(
 ) (coord.IdempotencyRecord, coord.Idempotency, error) {
 	if key.Stamp != 0 {
 		if err := s.options.AdmitStamp(key.Stamp); err != nil {
-			return coord.IdempotencyRecord{}, s.options.Stamped, err
+			return coord.IdempotencyRecord{}, s.options.Nodes, err
 		}
-		record, err := s.options.Stamped.Reserve(ctx, key, fp, attempt, lease)
-		return record, s.options.Stamped, err
+	} else if !nodesDecide(s.cluster) {
+		record, store, err := s.reserveInNamed(ctx, key, fp, attempt, lease)
+		if !nodesDecide(s.cluster) { // Otherwise the upgrade has ended meanwhile, and the store may be closed.
+			return record, store, err
+		}
 	}
+	record, err := s.options.Nodes.Reserve(ctx, key, fp, attempt, lease)
+	return record, s.options.Nodes, err
+}
 
+// reserveInNamed is Reserve in the stores that the topology names.
+func (s *Selector) reserveInNamed(
+	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint,
+	attempt coord.AttemptID, lease time.Duration,
+) (coord.IdempotencyRecord, coord.Idempotency, error) {
 	for sealedAt := uint64(0); ; {
 		t := &s.cluster.View().Topology
+		if t.NodesDecide() {
+			return coord.IdempotencyRecord{}, nil, nil // Reserve goes on.
+		}
 		since := t.Idempotency.Since
 		store, previous, err := s.find(ctx, t)
 		if err != nil {

@@ -15,9 +15,6 @@ import (
 // nameLifetime is the lease of the reservation that holds a store's name.
 const nameLifetime = 100 * 365 * 24 * time.Hour
 
-// FormerPlace is the ID and the Place of the coord.FormerRecords.
-const FormerPlace = "the former table in Postgres"
-
 // Store is an idempotency store of this coordinator's configuration. A Store is safe for concurrent use.
 type Store struct {
 	records coord.Idempotency
@@ -26,10 +23,10 @@ type Store struct {
 }
 
 // NewStore returns the Store at a place (see coord.StoreName). A cluster has only one store on its storage nodes, so
-// the name of the store at coord.ClusterStore is a constant. So is that at FormerPlace.
+// the name of the store at coord.ClusterStore is a constant. So is that at coord.FormerStore.
 func NewStore(records coord.Idempotency, place string) *Store {
 	s := &Store{records: records, place: place}
-	if place == coord.ClusterStore || place == FormerPlace {
+	if place == coord.ClusterStore || place == coord.FormerStore {
 		s.id.Store(&place)
 	}
 	return s

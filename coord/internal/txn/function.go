@@ -464,18 +464,23 @@ func (tx *member) encodeReceipt(response any) (coord.Mutation, error) {
 		return coord.Mutation{}, fmt.Errorf("%w: its response has %d bytes, want at most %d with an idempotency key",
 			coord.ErrTransactionLimit, len(encoded), coord.MaxReceiptBytes)
 	}
+	if tx.Record.Key != "" {
+		return coord.Mutation{Kind: coord.MutationSet, Value: encoded, Type: tx.Record.Type}, nil
+	}
 	return receipt.Set(append(bytes.Clone(tx.Fingerprint[:]), encoded...)), nil
 }
 
 // decodeReceipt decodes the response that an earlier request with the same idempotency key has stored.
 func (tx *member) decodeReceipt(stored []byte) (coord.TransactionResult, error) {
-	var fingerprint coord.Fingerprint
-	encoded := stored[copy(fingerprint[:], stored):]
-	same := fingerprint == tx.Fingerprint || (tx.Recognizes != nil && tx.Recognizes(fingerprint))
-	if !same {
-		return coord.TransactionResult{}, coord.ErrIdempotencyConflict
+	if tx.Record.Key == "" {
+		var fingerprint coord.Fingerprint
+		stored = stored[copy(fingerprint[:], stored):]
+		same := fingerprint == tx.Fingerprint || (tx.Recognizes != nil && tx.Recognizes(fingerprint))
+		if !same {
+			return coord.TransactionResult{}, coord.ErrIdempotencyConflict
+		}
 	}
-	response, err := tx.Decode(encoded)
+	response, err := tx.Decode(stored)
 	if err != nil {
 		return coord.TransactionResult{}, fmt.Errorf("response in the receipt of a transaction: %w", err)
 	}

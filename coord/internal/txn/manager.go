@@ -41,7 +41,7 @@ type Store interface {
 	Home(tenant string) (cluster.Home, cluster.HomeState)
 }
 
-// Options configures a Manager. All fields are required.
+// Options configures a Manager. All fields are required, except for Scan and EndClaims if it runs no transactions.
 type Options struct {
 	// AdmitStamp rejects a stamp that the cluster cannot honour.
 	AdmitStamp func(coord.Stamp) error

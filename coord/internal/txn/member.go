@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -119,7 +120,7 @@ func (tx *member) declareReceipt() error {
 		tx.keys[tx.receipt] = true // Only a lock has a ballot, which shows that the receipt was not dropped.
 		return nil
 	}
-	tx.receipt = coord.ReceiptKey(tx.IdempotencyKey)
+	tx.receipt = cmp.Or(tx.Record.Key, coord.ReceiptKey(tx.IdempotencyKey))
 	tx.keys[tx.receipt] = !tx.LockLate
 	if tx.Marker != "" {
 		tx.marker = coord.ReceiptKey(tx.Marker)

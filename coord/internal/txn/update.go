@@ -31,6 +31,9 @@ func (m *Manager) StartUpdate(
 	})
 }
 
+// Prepare is Store.Prepare.
+func (m *Manager) Prepare(req coord.UpdateRequest) { m.store.Prepare(req) }
+
 func (m *Manager) callBackLater(
 	ctx context.Context, meter coord.Meter, req coord.UpdateRequest, blocked coord.UpdateResult,
 	callback func(coord.UpdateResult, error),

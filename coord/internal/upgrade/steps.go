@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/storename"
@@ -13,8 +14,10 @@ import (
 
 // Stores is what the steps need to know about the idempotency stores.
 type Stores struct {
-	// Name returns the name of the configured store, and gives it one if it has none.
-	Name func(context.Context, *coord.Topology) (coord.StoreName, error)
+	// TTL is the lifetime of records, and Overlap that of a record whose write has just begun.
+	TTL, Overlap time.Duration
+	// PreviousPlace is that of the configured previous store, or empty.
+	PreviousPlace string
 	// Former is nil unless the metadata store is Postgres.
 	Former coord.FormerRecords
 }
@@ -41,20 +44,24 @@ func (s Stores) steps() []step {
 		{6, nil},               // Secondary indexes are only an addition.
 		{7, nil},               // So are unique indexes.
 		{8, nil},               // Tenants get a state, and page tokens a secret.
-		{9, nil},               // Package reindex rebuilds any indexes.
+		{9, s.letNodesDecide},  // Package reindex rebuilds any indexes.
 	}
 }
 
 // convert takes next through the steps after a version.
 func (s Stores) convert(ctx context.Context, from coord.ClusterVersion, next *coord.Topology) error {
 	for _, step := range s.steps() {
-		if step.to <= from || step.convert == nil {
+		if step.to <= from || step.to > next.ClusterVersion() || step.convert == nil {
 			continue
 		}
 		if err := step.convert(ctx, next); err != nil {
 			return fmt.Errorf("convert the cluster to version %d: %w", step.to, err)
 		}
 	}
+
+	names := &next.Idempotency
+	hasCopies := from >= coord.ClusterVersion8 && names.Previous.ID != coord.FormerStore
+	names.Uncopied = next.NodesDecide() && names.Previous.ID != "" && !hasCopies
 	return nil
 }
 
@@ -64,7 +71,7 @@ func nameMetadataStore(_ context.Context, next *coord.Topology) error {
 	return nil
 }
 
-// leavePostgres switches a cluster that has kept its idempotency records in Postgres to the configured store.
+// leavePostgres ends the use of Postgres for idempotency records.
 // The records cannot be moved, because they have only a hash of their tenant and key. So they stay where they are,
 // as the previous store, until the last one has expired.
 func (s Stores) leavePostgres(ctx context.Context, next *coord.Topology) (err error) {
@@ -91,25 +98,44 @@ func (s Stores) leavePostgres(ctx context.Context, next *coord.Topology) (err er
 			coord.ErrUpgradeBlocked, inPostgres.Place)
 	}
 
-	if inPostgres == names.Current {
-		configured, err := s.Name(ctx, next)
-		if err != nil {
-			return err
+	if storename.InPostgres(names.Current) {
+		if names.Previous.ID != "" {
+			return nil // letNodesDecide refuses the unfinished switch to Postgres.
 		}
-		// A request asks only two stores, so an unfinished switch to Postgres can only be reversed.
-		if names.Previous.ID != "" && names.Previous.ID != configured.ID {
-			return fmt.Errorf("%w: the cluster still has idempotency records in %s; configure that store, "+
-				"or give up all records with: coordinator idempotency switch -discard-records",
-				coord.ErrUpgradeBlocked, names.Previous.Place)
-		}
-		names.Current = configured
+		names.Current = coord.StoreName{ID: coord.ClusterStore, Place: coord.ClusterStore}
 		names.Since = next.Epoch
 	}
-
 	names.Previous = coord.StoreName{}
 	names.Remaining = found.Remaining
 	if found.Remaining > 0 {
-		names.Previous = coord.StoreName{ID: storename.FormerPlace, Place: storename.FormerPlace}
+		names.Previous = coord.StoreName{ID: coord.FormerStore, Place: coord.FormerStore}
 	}
+	return nil
+}
+
+// letNodesDecide switches the cluster to the store on the storage nodes. The new epoch fences the attempts that still
+// use another store, whose records are read for one more TTL.
+func (s Stores) letNodesDecide(_ context.Context, next *coord.Topology) error {
+	names := &next.Idempotency
+	if names.Previous.ID != "" && names.Previous.ID != coord.FormerStore {
+		return fmt.Errorf("%w: the cluster is switching its idempotency store, and needs %s for about %v more; "+
+			"wait that long, and if that does not end it, run: coordinator idempotency switch -discard-records",
+			coord.ErrUpgradeBlocked, names.Previous.Place, names.Remaining.Round(time.Second))
+	}
+	if names.Current.ID == coord.ClusterStore {
+		return nil
+	}
+
+	if s.PreviousPlace != "" && s.PreviousPlace == names.Current.Place {
+		return fmt.Errorf("%w: the cluster's records are in %s, which is configured as previous_idempotency; "+
+			"make it the block idempotency again, and change the store after the upgrade",
+			coord.ErrUpgradeBlocked, s.PreviousPlace)
+	}
+
+	unnamed := coord.StoreName{ID: "unnamed", Place: "the configured store"}
+	names.Previous = cmp.Or(names.Previous, names.Current, unnamed)
+	names.Remaining = max(names.Remaining, s.Overlap)
+	names.Current = coord.StoreName{ID: coord.ClusterStore, Place: coord.ClusterStore}
+	names.Since = next.Epoch
 	return nil
 }

@@ -72,6 +72,10 @@ func Finish(ctx context.Context, c *cluster.Cluster, stores Stores) (u coord.Upg
 			// A call that has begun with an idempotency record must end with it, or its retry would apply it again.
 			step.Next.NamedFrom = coord.FirstStampAfter(c.Clock.Wall(), c.Tenants.PermitLife())
 		}
+		if !t.NodesDecide() && step.Next.NodesDecide() && t.Idempotency.Current.ID != coord.ClusterStore {
+			// The seals that lead retries to their receipts have no copy on the nodes.
+			step.Next.UniqueChanges = t.UniqueChanges.Renewed(c.Clock.Wall(), c.Tenants.PermitLife(), stores.TTL)
+		}
 		return step, stores.convert(ctx, u.Current, &step.Next)
 	})
 	if err != nil {

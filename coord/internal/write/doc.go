@@ -1,13 +1,15 @@
-// Package write is the door for a client's write of one key, and chooses its way (door.go):
+// Package write is the door for a client's write of one key. Writer.choose shows every way that it can take, and why.
 //
-//   - A put or delete with a coord.Stamp is a plain write of the version that its request names (put.go). That costs no
-//     more than a write without an idempotency key.
-//   - Any other write with a stamp, and each write under a unique index, is a transaction with a receipt
-//     (transaction.go).
-//   - The remaining writes are plain. With an idempotency key, they have a record. But a request whose key has gained
-//     or lost a unique index (retry.go), or whose tenant was restored (restored.go), goes where its first attempt went.
+// The invariant: a write with an idempotency key takes effect at most once, whichever attempts are made, whenever they
+// arrive, and whatever the store of responses forgets. Only an attempt at the level One relies on that store.
 //
-// The invariant: a stamped put takes effect at most once, whichever attempts are made, and whenever they arrive.
+// The storage nodes decide each such write, in one of three places:
+//
+//   - A put or delete with a coord.Stamp names its version (put.go). That costs no more than a write without a key.
+//   - Any other write with a stamp, and each write under a unique index, has a receipt (transaction.go).
+//   - The remaining writes have a record (record.go).
+//
+// Without a stamp, a write first asks the store for a copy of its finished record (entry.go).
 //
 // # The rules of a named version
 //

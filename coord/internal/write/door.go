@@ -2,150 +2,134 @@ package write
 
 import (
 	"context"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// A write of one covered key runs as a transaction on that key. Only the key's name decides that, and not what the
-// write changes. So all copies of a request meet at one receipt, unless the flag changes between them (retry.go).
-// A stamped write has no record with any flag, once the cluster's version permits that (put.go).
+// way is how a write runs, and where its retries find it.
+type way uint8
+
+const (
+	// undecided means that the choice needs a cluster.Permit.
+	undecided way = iota
+	// plain is a write that nothing remembers.
+	plain
+	// namedVersion is a plain put or delete of the version that its stamp names (put.go).
+	namedVersion
+	// transaction is a transaction on the key. With an idempotency key, it has a receipt (transaction.go).
+	transaction
+	// asFirstAttempt first looks whether a record or a receipt decides the request (retry.go, restored.go).
+	asFirstAttempt
+	// storeOnly is a plain put or delete that only the store of responses remembers (entry.go).
+	storeOnly
+	// transactionInRecord is a transaction whose receipt is the request's record (record.go).
+	transactionInRecord
+	// plainWithRecord stores the version in the request's record, before any replica gets it (package kv).
+	plainWithRecord
+)
+
+// request is what the way of a write depends on.
+type request struct {
+	tenant, key, idempotencyKey string
+	stamp                       coord.Stamp
+	level                       coord.Level // level is never coord.LevelDefault.
+	bytes                       int
+	blind                       bool // blind is set for an unconditional put or delete.
+	lease                       bool
+
+	// permitted is the tenant of the write's cluster.Permit, or nil before the write has one.
+	permitted *coord.Tenant
+	// recordDecides is set once it is known that no attempt has taken another way.
+	recordDecides bool
+}
+
+// choose returns the way of a write. All attempts of a request must meet in one place, whatever changes between them.
+func (x *Writer) choose(r *request) way {
+	// Only the key's name decides this, and not what the write changes.
+	covered := !r.lease && x.Unique.Covers(r.tenant, r.key)
+	keyed := !r.lease && r.idempotencyKey != ""
+	free := !r.recordDecides
+
+	switch named := keyed && x.namesVersion(r); {
+	case !keyed && covered:
+		return transaction // Only a transaction can obey a unique index.
+	case !keyed:
+		return plain
+	case named && r.blind:
+		return namedVersion
+	case named:
+		return transaction
+
+	case r.permitted == nil:
+		// Without a lease, other attempts may have seen an upgrade or a unique index that this one has missed.
+		return undecided
+	case free && x.mayHaveMoved(r):
+		return asFirstAttempt
+	case free && covered:
+		return transaction
+	case free && r.level == coord.One && x.usesStore(r):
+		return storeOnly // A record would need a quorum.
+	case !r.blind && r.stamp == 0 && r.bytes <= MaxPutBytes && x.topology().NodesDecide():
+		// With a record alone, rivals could push the change out of the key's history, and leave its outcome unknown.
+		return transactionInRecord
+	}
+	return plainWithRecord
+}
+
+// namesVersion reports whether a request with an idempotency key has a stamp that spares it a record.
+func (x *Writer) namesVersion(r *request) bool {
+	limit := MaxUpdateBytes
+	if r.blind {
+		limit = MaxPutBytes
+	}
+	return r.bytes <= limit && x.topology().NamesVersions(r.stamp)
+}
 
 // StartWrite is kv.Executor.StartWrite. For a covered key, it fails as a transaction does, and the level is Quorum.
 func (x *Writer) StartWrite(ctx context.Context, m coord.Meter, req coord.WriteRequest, w coord.Waiter) {
-	covered := x.Unique.Covers(req.Tenant, req.Key)
-	switch {
-	case x.Cluster.View().Topology.NamesVersions(stampOfPut(&req)):
-		x.startPut(ctx, m, req, covered, w)
-	case covered || x.mayHaveReceipt(req.Tenant, req.Key, req.IdempotencyKey, req.Stamp):
-		go x.write(ctx, m, req, w)
-	default:
+	r := request{
+		tenant: req.Tenant, key: req.Key, idempotencyKey: req.IdempotencyKey, stamp: req.Stamp,
+		level: x.orDefault(req.Level), bytes: len(req.Value), blind: true,
+	}
+	switch chosen := x.choose(&r); chosen {
+	case plain:
 		x.Keys.StartWrite(ctx, m, req, w)
+	case namedVersion:
+		x.startPut(ctx, m, req, w)
+	default:
+		c := &call{request: r, x: x, ctx: ctx, meter: m, deadline: x.deadline(req.Deadline), put: new(req), waiter: w}
+		c.take(chosen)
 	}
-}
-
-// stampOfPut returns the stamp of a put or delete, or 0 if it is too large to do without a record.
-func stampOfPut(req *coord.WriteRequest) coord.Stamp {
-	if req.IdempotencyKey == "" || len(req.Value) > MaxPutBytes {
-		return 0
-	}
-	return req.Stamp
-}
-
-// stampOfUpdate is stampOfPut for an update.
-func stampOfUpdate(req *coord.UpdateRequest) coord.Stamp {
-	if req.IdempotencyKey == "" || req.Cost > MaxUpdateBytes {
-		return 0
-	}
-	return req.Stamp
-}
-
-// needsNoRecord is coord.Topology.NamesVersions. It waits for a lease before it says no, because other attempts of the
-// call may have seen the upgrade. An error is a *coord.WriteError.
-func (x *Writer) needsNoRecord(ctx context.Context, tenant string, stamp coord.Stamp, due time.Time) (bool, error) {
-	if stamp == 0 || x.Cluster.View().Topology.NamesVersions(stamp) {
-		return stamp != 0, nil
-	}
-	permit, err := x.Cluster.Tenants.AwaitPermit(ctx, tenant, coord.Quorum, x.deadline(due))
-	if err != nil {
-		return false, coord.Failed(coord.NotApplied, err)
-	}
-	return permit.View.Topology.NamesVersions(stamp), nil
 }
 
 // StartUpdate is txn.Manager.StartUpdate, with the differences of StartWrite.
 func (x *Writer) StartUpdate(
 	ctx context.Context, m coord.Meter, req coord.UpdateRequest, callback func(coord.UpdateResult, error),
 ) {
-	if x.concerns(&req) {
-		go x.updateAndCallBack(ctx, m, req, callback)
+	r := request{
+		tenant: req.Tenant, key: req.Key, idempotencyKey: req.IdempotencyKey, stamp: req.Stamp,
+		level: x.levelOf(req.Level), bytes: req.Cost, lease: req.Lease,
+	}
+	chosen := x.choose(&r)
+	if chosen == plain {
+		x.Transactions.StartUpdate(ctx, m, req, callback)
 		return
 	}
-	x.Transactions.StartUpdate(ctx, m, req, callback)
+	c := &call{request: r, x: x, ctx: ctx, meter: m, deadline: x.deadline(req.Deadline), update: new(req)}
+	c.callback = callback
+	c.take(chosen)
 }
 
 // Update is like StartUpdate, but waits for the result.
-func (x *Writer) Update(ctx context.Context, m coord.Meter, req coord.UpdateRequest) (coord.UpdateResult, error) {
-	if x.concerns(&req) {
-		return x.update(ctx, m, req)
-	}
-	return x.Transactions.Update(ctx, m, req)
-}
-
-// concerns reports whether an update may have to run as a transaction.
-func (x *Writer) concerns(req *coord.UpdateRequest) bool {
-	if req.Lease {
-		return false
-	}
-	return x.Unique.Covers(req.Tenant, req.Key) || x.mayHaveReceipt(req.Tenant, req.Key, req.IdempotencyKey, req.Stamp)
-}
-
-func (x *Writer) update(ctx context.Context, m coord.Meter, req coord.UpdateRequest) (coord.UpdateResult, error) {
-	stamped, err := x.needsNoRecord(ctx, req.Tenant, stampOfUpdate(&req), req.Deadline)
-	if err != nil {
-		return coord.UpdateResult{}, err
-	}
-	w := &Write{UpdateRequest: req, Meter: m, Stamped: stamped, Covered: x.Unique.Covers(req.Tenant, req.Key)}
-	if stamped {
-		return x.run(ctx, w)
-	}
-	return x.change(ctx, w, func() (coord.UpdateResult, error) { return x.Transactions.Update(ctx, m, req) })
-}
-
-func (x *Writer) updateAndCallBack(
-	ctx context.Context, m coord.Meter, req coord.UpdateRequest, callback func(coord.UpdateResult, error),
-) {
-	defer panics.Handle(x.Cluster.ReportPanic) // Only the callback can panic here.
-	callback(x.update(ctx, m, req))
-}
-
-// write runs a put or delete whose way depends on a lease or a record.
-func (x *Writer) write(ctx context.Context, m coord.Meter, req coord.WriteRequest, w coord.Waiter) {
-	defer panics.Handle(x.Cluster.ReportPanic) // Only the waiter can panic here.
-	stamped, err := x.needsNoRecord(ctx, req.Tenant, stampOfPut(&req), req.Deadline)
-	if err != nil {
-		w.Written(coord.WriteResult{}, err)
-		return
-	}
-	covered := x.Unique.Covers(req.Tenant, req.Key)
-	if stamped {
-		x.startPut(ctx, m, req, covered, w)
-		return
-	}
-
-	update := asUpdate(m, &req)
-	update.Covered = covered
-	result, err := x.change(ctx, update, func() (coord.UpdateResult, error) { return x.writePlainly(ctx, m, req) })
-	w.Written(writeResult(&result), err)
-}
-
-// plainWrite runs a write outside a transaction.
-type plainWrite func() (coord.UpdateResult, error)
-
-// change runs a write as a transaction, unless a record decides it. Every error is a *coord.WriteError.
-func (x *Writer) change(ctx context.Context, w *Write, plain plainWrite) (_ coord.UpdateResult, err error) {
-	defer panics.Handle(func(fault error) { err = coord.Failed(coord.InDoubt, fault) })
-	if w.IdempotencyKey == "" {
-		return x.run(ctx, w)
-	}
-	deadline := x.deadline(w.Deadline)
-	_, tenant, err := x.Cluster.Tenants.Await(ctx, w.Tenant, deadline)
-	if err != nil {
-		return coord.UpdateResult{}, coord.Failed(coord.NotApplied, err)
-	}
-
-	// The write may be here only because its tenant was not cached, and then needs no lease.
-	if w.Stamp == 0 && !tenant.MayHaveRestoredRecords(time.Now(), x.IdempotencyTTL) &&
-		!x.Unique.Covers(w.Tenant, w.Key) && !x.hasChanged(w.Tenant, w.Key, w.Stamp) {
-		return plain.run()
-	}
-	usesReceipt, err := x.usesReceipt(ctx, w, deadline)
-	if err != nil {
-		return coord.UpdateResult{}, coord.Failed(coord.NotApplied, err)
-	}
-	if !usesReceipt {
-		return plain.run()
-	}
-	return x.run(ctx, w)
+func (x *Writer) Update(
+	ctx context.Context, m coord.Meter, req coord.UpdateRequest,
+) (result coord.UpdateResult, err error) {
+	done := make(chan struct{})
+	x.StartUpdate(ctx, m, req, func(r coord.UpdateResult, failure error) {
+		result = r
+		err = failure
+		close(done)
+	})
+	<-done
+	return result, err
 }

@@ -52,13 +52,14 @@ type put struct {
 }
 
 // startPut starts a put or delete for whose stamp coord.Topology.NamesVersions holds, and returns at once. Its value
-// has at most MaxPutBytes. covered is as in Write. The waiter receives what kv.Executor.StartWrite gives.
-func (x *Writer) startPut(ctx context.Context, m coord.Meter, req coord.WriteRequest, covered bool, w coord.Waiter) {
+// has at most MaxPutBytes. The waiter receives what kv.Executor.StartWrite gives.
+func (x *Writer) startPut(ctx context.Context, m coord.Meter, req coord.WriteRequest, w coord.Waiter) {
 	if err := x.AdmitStamp(req.Stamp); err != nil {
 		w.Written(coord.WriteResult{}, coord.Failed(coord.NotApplied, err))
 		return
 	}
-	p := &put{Waiter: w, x: x, ctx: ctx, meter: m, req: req, covered: covered, version: versionOf(&req)}
+	p := &put{Waiter: w, x: x, ctx: ctx, meter: m, req: req, version: versionOf(&req)}
+	p.covered = x.Unique.Covers(req.Tenant, req.Key)
 	p.start()
 }
 

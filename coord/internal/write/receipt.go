@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"time"
 
 	"github.com/pairdb/coordinator/coord"
 )
@@ -31,9 +32,10 @@ type outcome struct {
 	// write stores, and version is the one that the write replaces.
 	content    uint64
 	response   any
-	unchanged  bool // unchanged is as in coord.UpdateResult.
-	duplicate  bool // duplicate is set if another attempt has stored the named version.
-	freesLater bool // freesLater is set if the write makes room only at its unlock.
+	time       time.Time // time is when the function has run.
+	unchanged  bool      // unchanged is as in coord.UpdateResult.
+	duplicate  bool      // duplicate is set if another attempt has stored the named version.
+	freesLater bool      // freesLater is set if the write makes room only at its unlock.
 }
 
 var errCorrupt = fmt.Errorf("decode the version of a write: %w", coord.ErrCorrupt)

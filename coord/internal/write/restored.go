@@ -13,12 +13,6 @@ import (
 // last, a write also looks in the place that this cluster's definitions do not choose. A look is enough, because the
 // tenant was closed while they arrived. Backups have nothing of requests with a stamp.
 
-// mayBeRestored reports whether a restore may have brought the record or the receipt of a request. It does not wait.
-func (x *Writer) mayBeRestored(tenantID string) bool {
-	tenant, known := x.Cluster.Tenants.Peek(tenantID)
-	return !known || tenant.MayHaveRestoredRecords(time.Now(), x.IdempotencyTTL)
-}
-
 // usesReceipt reports whether a write with an idempotency key must run as a transaction. It may set w.Rejection.
 func (x *Writer) usesReceipt(ctx context.Context, w *Write, deadline time.Time) (bool, error) {
 	// Without a lease, the definitions could be of any age.
@@ -34,7 +28,7 @@ func (x *Writer) usesReceipt(ctx context.Context, w *Write, deadline time.Time) 
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if chosen {
-		record, err := x.PeekRecord(ctx, &coord.IdempotentRequest{
+		record, err := x.Records.Peek(ctx, &coord.IdempotentRequest{
 			Tenant: permit.Tenant.Keyspace, Key: w.Key, IdempotencyKey: w.IdempotencyKey,
 		})
 		return record.State == 0 || record.Version.Writer.ID == sealWriter, err

@@ -3,7 +3,6 @@ package write
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -38,15 +37,30 @@ var errUnfinishedAttempt = fmt.Errorf("%w: an earlier attempt has not finished, 
 var errLevelAll = fmt.Errorf("%w: consistency is all, want quorum for a write with an idempotency key, "+
 	"because the key has recently had a unique index", coord.ErrInvalidRequest)
 
-// mayHaveReceipt reports whether a write of a key that is not covered may have run as a transaction before.
-func (x *Writer) mayHaveReceipt(tenant, key, idempotencyKey string, stamp coord.Stamp) bool {
-	return idempotencyKey != "" && (stamp != 0 || x.hasChanged(tenant, key, stamp) || x.mayBeRestored(tenant))
+// mayHaveMoved reports whether an earlier attempt may have taken another way than the key's indexes demand now.
+func (x *Writer) mayHaveMoved(r *request) bool {
+	mayBeRestored := r.stamp == 0 && r.permitted.MayHaveRestoredRecords(time.Now(), x.IdempotencyTTL)
+	return mayBeRestored || x.changeAge(r.tenant, r.key, r.stamp) != coord.ChangeLongAgo
 }
 
-// hasChanged reports whether a key has gained or lost a unique index so recently that it concerns a retry.
-func (x *Writer) hasChanged(tenant, key string, stamp coord.Stamp) bool {
-	changes := x.Cluster.View().Topology.UniqueChanges
-	return changes.Age(tenant, key, stamp, x.Cluster.Clock.Wall) != coord.ChangeLongAgo
+// changeAge says how recently a key has gained or lost a unique index.
+func (x *Writer) changeAge(tenant, key string, stamp coord.Stamp) coord.ChangeAge {
+	return x.topology().UniqueChanges.Age(tenant, key, stamp, x.Cluster.Clock.Wall)
+}
+
+// followFirstAttempt runs the write as a transaction, unless a record decides it.
+func (c *call) followFirstAttempt() {
+	w := c.write()
+	usesReceipt, err := c.x.usesReceipt(c.ctx, w, c.deadline)
+	switch {
+	case err != nil:
+		c.refuse(err)
+	case usesReceipt:
+		c.finish(c.x.run(c.ctx, w))
+	default:
+		c.recordDecides = true
+		c.proceed()
+	}
 }
 
 // choosesReceipt is usesReceipt for a tenant that no restore has filled.
@@ -90,7 +104,7 @@ func (x *Writer) findRecord(
 	ctx context.Context, request coord.IdempotentRequest, seals bool,
 ) (coord.IdempotencyRecord, error) {
 	if request.Stamp != 0 && !seals {
-		return x.PeekRecord(ctx, &request) // If the record has been dropped, the transaction fails as too late.
+		return x.Records.Peek(ctx, &request) // If the record has been dropped, the transaction fails as too late.
 	}
 
 	var attempt coord.AttemptID
@@ -118,44 +132,3 @@ func (x *Writer) findRecord(
 		}
 	}
 }
-
-// run runs the write, and makes an error final that every retry would get.
-func (plain plainWrite) run() (coord.UpdateResult, error) {
-	result, err := plain()
-	failure, _ := errors.AsType[*coord.WriteError](err)
-	if errors.Is(err, coord.ErrBecameUnique) && failure.Outcome == coord.InDoubt {
-		// The record has a version that may no longer be sent, so every further retry would fail likewise.
-		return result, coord.Failed(coord.InDoubt, errUnfinishedAttempt)
-	}
-	return result, err
-}
-
-// writePlainly is kv.Executor.StartWrite, but waits for the result.
-func (x *Writer) writePlainly(
-	ctx context.Context, m coord.Meter, req coord.WriteRequest,
-) (coord.UpdateResult, error) {
-	w := writeWaiter{done: make(chan struct{})}
-	x.Keys.StartWrite(ctx, m, req, &w)
-	<-w.done
-	r := &w.result
-	return coord.UpdateResult{
-		Clock: r.Clock, Replicas: r.Replicas, Level: r.Level, Duplicate: r.Duplicate, Change: r.Change,
-	}, w.err
-}
-
-// writeWaiter receives the result of a write.
-type writeWaiter struct {
-	done   chan struct{}
-	result coord.WriteResult
-	err    error
-}
-
-// Written implements coord.Waiter.
-func (w *writeWaiter) Written(result coord.WriteResult, err error) {
-	w.result = result
-	w.err = err
-	close(w.done)
-}
-
-// Found implements coord.Waiter, and is never called.
-func (*writeWaiter) Found(coord.ReadResult, error) {}

@@ -27,6 +27,8 @@ type Write struct {
 	// Stamped is set if coord.Topology.NamesVersions holds.
 	Stamped bool
 
+	// record is zero unless the request's record takes the place of a receipt.
+	record coord.RecordPlace
 	// bare is set if the receipt must not keep the version, because the previous release could not read it then.
 	bare    bool
 	blind   bool // blind is set for an unconditional put or delete, which needs no old value.
@@ -91,6 +93,9 @@ func (x *Writer) run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 	w.bare = !w.Stamped && v.Topology.ClusterVersion() < coord.ClusterVersion9
 	req := w.transaction(tenant.ID)
 	req.Run = func(view coord.ReadView) (map[string]coord.Mutation, any, error) { return w.run(ctx, tenant, view) }
+	if w.record.Key != "" {
+		x.keepInRecord(w, &req, tenant)
+	}
 	done, err := x.Unique.Transact(ctx, w.Meter, req)
 	if ended, ok := errors.AsType[*unstored](err); ok {
 		done.Response = ended.outcome
@@ -98,7 +103,10 @@ func (x *Writer) run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 		return result, err
 	}
 
-	o := done.Response.(*outcome)
+	o, ok := done.Response.(*outcome)
+	if !ok {
+		return coord.UpdateResult{Response: done.Response}, nil // The transaction has found the request's record.
+	}
 	// A retry may have stored the receipt long after the version, and so after the period that an undo takes back.
 	if done.Duplicate && w.put != nil && w.put.isUndone(o, &tenant.Undone, x.Cluster.Clock.Wall()) {
 		return result, coord.Failed(coord.NotApplied, coord.ErrUndone)
@@ -114,7 +122,7 @@ func (x *Writer) run(ctx context.Context, w *Write) (result coord.UpdateResult, 
 	}
 	result = resultOf(o, tenant)
 	result.Duplicate = result.Duplicate || done.Duplicate
-	if w.Stamped && !w.Covered && x.levelOf(w.Level) == coord.All {
+	if (w.Stamped || w.record.Key != "") && !w.Covered && x.levelOf(w.Level) == coord.All {
 		return x.reachAll(ctx, w, result)
 	}
 	return result, nil
@@ -137,14 +145,6 @@ func resultOf(o *outcome, tenant *coord.Tenant) coord.UpdateResult {
 		result.Change = coord.NoChange()
 	}
 	return result
-}
-
-// levelOf returns the level of a stamped write. Its first phase and its receipt need a majority in any case.
-func (x *Writer) levelOf(requested coord.Level) coord.Level {
-	if requested == coord.LevelDefault {
-		requested = x.DefaultLevel
-	}
-	return max(requested, coord.Quorum)
 }
 
 // reachAll returns the result of a committed write once all replicas hold that write, or a later one.
@@ -232,7 +232,7 @@ func (w *Write) run(
 		return nil, nil, err
 	}
 
-	o := &outcome{response: response}
+	o := &outcome{response: response, time: view.Now}
 	switch {
 	case change.Kind == coord.MutationNone:
 		o.version = version{found.Change, found.Clock}

@@ -95,10 +95,7 @@ services:
   redis:
     image: redis:8
     restart: unless-stopped
-    # With these settings, Redis loses idempotency records only with its disk.
-    command: >-
-      redis-server --appendonly yes --appendfsync always --maxmemory-policy noeviction
-      --requirepass "${REDIS_PASSWORD:?put it into .env}"
+    command: redis-server --requirepass "${REDIS_PASSWORD:?put it into .env}"
     volumes:
       - redis:/data
 

@@ -28,11 +28,11 @@ secret: ""
 env: {}
 
 stores:
-  # Where idempotency records are kept: cluster (the storage nodes) or redis.
+  # The store for the responses to retries: cluster (none beside the storage nodes), or any redis.
   # Empty: cluster. But separate coordinators keep the store with which they are installed, and begin
   # with redis if env has REDIS_HOST or REDIS_PORT, or if redisCA is set.
   idempotency: ""
-  # true accepts a Redis that can forget a record, so that a retry can take effect twice.
+  # Only before `upgrade finish` from 0.8.0: true accepts a Redis that can forget a record.
   redisMayLoseRecords: false
   # Keys of the Secret above, with the authorities that sign the certificates of the stores.
   # Without them, Redis has no TLS, and Postgres only if it offers it, without verification.

@@ -215,6 +215,10 @@ func (j *judgement) judgeProcess() {
 			j.add(Failing, "This coordinator cannot start, because "+what, "It rejects all requests until then.",
 				CheckStore, product, reason)
 			return
+		case d.Name == "idempotency" && coord.ClusterVersionOf(j.Status.Epoch) >= coord.ClusterVersion9:
+			j.add(Degraded, what,
+				"Writes with an idempotency key can fail at the consistency level one. All other requests work.",
+				CheckStore, product, reason)
 		case d.Name == "idempotency":
 			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.",
 				CheckStore, product, reason)

@@ -53,7 +53,7 @@ func TestReport(t *testing.T) {
 		for _, c := range cpu {
 			all = append(all, sample{perSecond: 1000, cpu: c * time.Microsecond, storageCPU: c * time.Microsecond / 2})
 		}
-		return map[string][]sample{"write": all, "read": all, "conditional write": all}
+		return map[string][]sample{"write": all, "read": all, "conditional write": all, "keyed write": all}
 	}
 	r := results{keys: 10, operations: operations, systems: []system{
 		{name: "this build", samples: samples(50, 90, 60), peakMemory: 100 << 20},

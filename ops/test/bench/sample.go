@@ -31,6 +31,7 @@ type operation struct {
 // operations are measured in this order.
 var operations = []operation{
 	{name: "write"}, {name: "read", readPercent: 100}, {name: "conditional write", ifPresent: true},
+	{name: "keyed write", keyed: true},
 }
 
 // keyedOperations replace operations if idempotency stores are compared.

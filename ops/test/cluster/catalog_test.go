@@ -139,7 +139,10 @@ func TestCatalog_QueuedMigrationIsRestored(t *testing.T) {
 
 // awaitFounding waits for the last change that a new cluster makes to its topology by itself.
 func awaitFounding(c *cluster.Cluster) {
-	c.Until("the idempotency store is named", func() bool { return c.Topology().Idempotency.Current.ID != "" })
+	c.Until("the cluster is founded", func() bool {
+		t := c.Topology()
+		return t.Version > 0 && !t.Founding()
+	})
 }
 
 func TestCatalog_RecoverFillsAnEmptyStore(t *testing.T) {
@@ -156,7 +159,6 @@ func TestCatalog_RecoverFillsAnEmptyStore(t *testing.T) {
 		_, err = e.Tenants.CreateTenant(c.Context(), coord.TenantSpec{ID: cluster.Tenant, ReplicationFactor: 1})
 		expectError(c, "create a tenant on the nodes of another cluster", err, coord.ErrNoQuorum)
 
-		awaitFounding(c)
 		nodes := []coord.StorageNode{{Host: "n2", Port: 1}}
 		before := c.Topology().Version
 		plan, err := e.Cluster.Recover(c.Context(), nodes, true)

@@ -72,7 +72,7 @@ type Config struct {
 	// Latency is the delay of every message, so that none overtakes one of an earlier instant. Without faults, those of
 	// writes and rounds also keep their order within an instant. Default: random.
 	Latency time.Duration
-	// ClusterStore keeps the idempotency records on the storage nodes, instead of in Badger.
+	// ClusterStore leaves the idempotency records to the storage nodes alone, without Badger.
 	ClusterStore bool
 	// BadgerOnDisk gives Badger files, which StoreBytes counts. By default it stays in memory, and opens faster.
 	BadgerOnDisk bool
@@ -91,14 +91,17 @@ type Cluster struct {
 	Coordinators []*Coordinator
 	// Metadata is the metadata store, without faults.
 	Metadata *sqlite.Store
+	// Responses is the store of responses, without faults.
+	Responses *badger.Responses
 	// Rand is seeded from Config.Seed. It is safe for concurrent use.
 	Rand *rand.Rand
 
 	config      Config
 	ctx         context.Context
 	began       time.Time
-	abort       func() // ends the goroutine of the scenario
-	idempotency *badger.Idempotency
+	abort       func()              // ends the goroutine of the scenario
+	idempotency *badger.Idempotency // idempotency is nil until a coordinator has used it.
+	openRecords sync.Once
 	network     network
 	clients     clients
 	wasAhead    atomic.Bool // wasAhead is set once any clock has been set ahead.
@@ -203,13 +206,25 @@ func (c *Cluster) open(dir string) {
 	c.Metadata, err = sqlite.Open(c.ctx, sqlite.Options{Path: c.metadataPath})
 	c.Must(err)
 	c.emptyMetadata = c.DumpMetadata()
-	c.idempotency, err = badger.OpenIdempotency(badger.IdempotencyOptions{
-		Dir: filepath.Join(dir, "idempotency"), InMemory: !c.config.BadgerOnDisk, TTL: IdempotencyTTL,
+	c.Responses, err = badger.NewResponses(badger.IdempotencyOptions{
+		Dir: filepath.Join(dir, "responses"), InMemory: !c.config.BadgerOnDisk, TTL: IdempotencyTTL,
 	})
 	c.Must(err)
 	for range c.config.Nodes {
 		c.NewNode()
 	}
+}
+
+// Records returns the store that decides requests before cluster version 9, and opens it at the first call.
+func (c *Cluster) Records() coord.Idempotency {
+	c.openRecords.Do(func() {
+		var err error
+		c.idempotency, err = badger.OpenIdempotency(badger.IdempotencyOptions{InMemory: true, TTL: IdempotencyTTL})
+		if err != nil {
+			c.Errorf("open the idempotency records: %v", err)
+		}
+	})
+	return c.idempotency
 }
 
 // Token returns the token of a key of Tenant.
@@ -248,6 +263,9 @@ func (c *Cluster) close() {
 	var err error
 	if c.idempotency != nil {
 		err = c.idempotency.Close()
+	}
+	if c.Responses != nil {
+		err = errors.Join(err, c.Responses.Close())
 	}
 	if c.Metadata != nil {
 		err = errors.Join(err, c.Metadata.Close())

@@ -100,10 +100,12 @@ func (co *Coordinator) RestartInOutage(seeds ...*Node) error {
 func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*engine.Options)) engine.Options {
 	c := co.cluster
 	metadata := storeLink{p, co.Metadata, coord.ErrMetadataUnavailable}
+	idempotency := storeLink{p, co.Idempotency, coord.ErrIdempotencyUnavailable}
 	options := engine.Options{
 		Metadata:    metadataLink{metadata, store},
 		Hints:       hintsLink{metadata, store},
-		Idempotency: idempotencyLink{storeLink{p, co.Idempotency, coord.ErrIdempotencyUnavailable}, c.idempotency},
+		Idempotency: idempotencyLink{idempotency, c.Records},
+		Responses:   responsesLink{idempotency, c.Responses},
 		Connect: func(target coord.StorageNode) (coord.Replica, error) {
 			n, known := c.nodeAt(target)
 			if !known {
@@ -124,6 +126,7 @@ func (co *Coordinator) configure(p *process, store *sqlite.Store, prepare func(*
 	}
 	if c.config.ClusterStore {
 		options.Idempotency = nil
+		options.Responses = nil
 	}
 	if c.config.Stamps {
 		options.TombstoneGrace = 5 * time.Minute

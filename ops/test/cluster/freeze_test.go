@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -175,11 +176,12 @@ func TestCluster_FreezeKeepsResultsAndRecordsNoRefusal(t *testing.T) {
 	}
 }
 
-// storesNothing is a node that rejects every version.
+// storesNothing is a node that rejects every version, except for the idempotency record of a plain write.
 type storesNothing struct{ coord.Replica }
 
 func (n storesNothing) Do(call *coord.Call) {
-	if call.Kind == coord.CallApply || call.Kind == coord.CallAcceptKeys {
+	isRecord := strings.Contains(call.Key, coord.RequestPrefix) && call.Version.Lock == nil
+	if (call.Kind == coord.CallApply && !isRecord) || call.Kind == coord.CallAcceptKeys {
 		call.Finish(coord.ErrDiskFull)
 		return
 	}
@@ -200,7 +202,9 @@ func TestCluster_FreezeLeavesUnfinishedRecordInDoubt(t *testing.T) {
 		}
 
 		setFrozen(c, true)
-		expectRefusals(c, writeEachWay(c, c.Engine(), "k", "id")[:2], coord.ErrTenantFrozen, coord.InDoubt)
+		retries := writeEachWay(c, c.Engine(), "k", "id")
+		expectRefusals(c, retries[:1], coord.ErrTenantFrozen, coord.InDoubt)
+		expectRefusals(c, retries[1:2], coord.ErrTenantFrozen, coord.NotApplied) // A transaction knows its fate.
 		setFrozen(c, false)
 		expect(c, "the value", c.Get("k"), "")
 	}}.runOnBothPaths(t)

@@ -71,7 +71,7 @@ func TestKV_RetryAtAnotherCoordinatorTakesEffectOnce(t *testing.T) {
 	}}.run(t)
 }
 
-func TestKV_StoreOutagesSparePlainRequests(t *testing.T) {
+func TestKV_StoreOutagesSpareWrites(t *testing.T) {
 	for _, reach := range []cluster.Reach{cluster.Rejected, cluster.Silent} {
 		t.Run(string(reach), scenario{cluster.Config{Coordinators: 1}, func(c *cluster.Cluster) {
 			c.Put("k", "before")
@@ -79,10 +79,9 @@ func TestKV_StoreOutagesSparePlainRequests(t *testing.T) {
 			c.Coordinators[0].Idempotency.Set(reach)
 			c.Until("the maintenance lease is given up", func() bool { return !maintenance(c.Engine()).LeaseHolder })
 			c.Put("k", "during")
-			_, err := c.Engine().KV.Write(c.Context(), coord.Free{}, coord.WriteRequest{
-				Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), IdempotencyKey: "once",
-			})
-			expectError(c, "idempotent write", err, coord.ErrIdempotencyUnavailable)
+			c.Must(cluster.WriteAsClient(c.Context(), c.Engine(), coord.WriteRequest{
+				Tenant: cluster.Tenant, Key: "keyed", Value: []byte("v"), IdempotencyKey: "once",
+			}))
 			c.Verify()
 			expect(c, "value", c.Get("k"), "during")
 			c.LeaseHolder()
@@ -584,6 +583,7 @@ func (r interruptedRecords) Complete(
 	return r.Idempotency.Complete(ctx, key, version, level)
 }
 
+// From cluster version 9, such an increment is a transaction, whose outcome is always known.
 func TestKV_RetryLearnsItsOutcomeOrIsToldToStop(t *testing.T) {
 	for name, test := range map[string]struct {
 		cut    cluster.Reach // cut is what happens to the first attempt's proposal.
@@ -596,7 +596,7 @@ func TestKV_RetryLearnsItsOutcomeOrIsToldToStop(t *testing.T) {
 		"lost responses, many changes":  {cluster.OneWay, 12, coord.ErrOutcomeUnknown},
 		"late completion, many changes": {cluster.Up, 12, nil},
 	} {
-		t.Run(name, scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		t.Run(name, scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
 			increment := func(co *cluster.Coordinator, id string) error {
 				_, err := co.Engine().Writes.Update(c.Context(), coord.Free{}, coord.UpdateRequest{
 					Tenant: cluster.Tenant, Key: "k", NeedsValue: true, IdempotencyKey: id,

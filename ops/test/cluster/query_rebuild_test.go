@@ -58,7 +58,6 @@ func TestQuery_RebuildUnderLoadFailsNoQueryAndAdmitsNoDuplicate(t *testing.T) {
 	scenario{beforeRebuild, func(c *cluster.Cluster) {
 		createIndex(c, "rank")
 		declareNames(c)
-		declared := fmt.Sprint(c.Topology().UniqueChanges)
 		keys := c.Fill("k", 5, ranked(1))
 		var rounds atomic.Int64
 		for i, co := range c.Coordinators {
@@ -68,6 +67,7 @@ func TestQuery_RebuildUnderLoadFailsNoQueryAndAdmitsNoDuplicate(t *testing.T) {
 		c.Client(2*time.Second, func() { contestName(c, fmt.Sprint(rounds.Add(1))) })
 
 		c.FinishUpgrade()
+		declared := fmt.Sprint(c.Topology().UniqueChanges)
 		awaitNewestFormat(c)
 		time.Sleep(time.Minute)
 		c.Until("the old indexes are gone", func() bool { return len(c.Topology().Indexes) == 2 })

@@ -141,7 +141,7 @@ func (s slowAssignment) AssignVersion(
 
 // The reservation of c1 ends within a second, and c2 reserves the idempotency key for another
 // value after 2.9 s. The assignment of c1 arrives after 3 s, before that of c2.
-var lateAssignmentIsIgnored = scenario{cluster.Config{Options: func(o *engine.Options) {
+var lateAssignmentIsIgnored = scenario{cluster.Config{BeforeUpgrade: true, Options: func(o *engine.Options) {
 	delays := map[string]time.Duration{"c1": 3 * time.Second, "c2": time.Second}
 	o.Idempotency = slowAssignment{o.Idempotency, delays[o.Identity.Writer.ID]}
 }}, func(c *cluster.Cluster) {
@@ -192,7 +192,7 @@ var keyedRequests = map[string]func(c *cluster.Cluster, e *engine.Coordinator) e
 // c1 reserves an idempotency key and gets no further. The client repeats its request with c2.
 func TestKV_AbandonedReservationCostsLessThanASecond(t *testing.T) {
 	for name, request := range keyedRequests {
-		t.Run(name, scenario{cluster.Config{}, func(c *cluster.Cluster) {
+		t.Run(name, scenario{cluster.Config{BeforeUpgrade: true}, func(c *cluster.Cluster) {
 			c.Refresh()
 			for _, n := range c.Nodes() {
 				c.Coordinators[0].Route(n).Set(cluster.Silent)
@@ -212,7 +212,7 @@ func TestKV_AbandonedReservationCostsLessThanASecond(t *testing.T) {
 
 func TestKV_SlowOwnerGetsLongerReservation(t *testing.T) {
 	for name, request := range keyedRequests {
-		t.Run(name, scenario{cluster.Config{Options: func(o *engine.Options) {
+		t.Run(name, scenario{cluster.Config{BeforeUpgrade: true, Options: func(o *engine.Options) {
 			o.Idempotency = slowAssignment{o.Idempotency, 1200 * time.Millisecond}
 		}}, func(c *cluster.Cluster) {
 			c.Must(request(c, c.Engine()))
@@ -251,7 +251,7 @@ func (s *laggingStore) AssignVersion(
 
 // The idempotency store loses one record, and confirms others before the next check.
 var lostRecordsAreNoticed = scenario{
-	cluster.Config{Coordinators: 1, Latency: time.Millisecond}, func(c *cluster.Cluster) {
+	cluster.Config{Coordinators: 1, Latency: time.Millisecond, BeforeUpgrade: true}, func(c *cluster.Cluster) {
 		store := new(laggingStore)
 		var detector *rollback.Detector
 		e := c.AddCoordinator(func(o *engine.Options) {

@@ -216,9 +216,24 @@ func (l hintsLink) Backlogs(ctx context.Context) ([]coord.HintBacklog, error) {
 	return query(ctx, l.storeLink, l.store.Backlogs)
 }
 
+type responsesLink struct {
+	storeLink
+	store coord.Responses
+}
+
+func (l responsesLink) Get(ctx context.Context, names []string) ([][]byte, error) {
+	return query(ctx, l.storeLink, func(ctx context.Context) ([][]byte, error) { return l.store.Get(ctx, names) })
+}
+
+func (l responsesLink) Put(ctx context.Context, entries []coord.ResponseEntry) error {
+	return l.exec(ctx, func(ctx context.Context) error { return l.store.Put(ctx, entries) })
+}
+
+func (l responsesLink) Ping(ctx context.Context) error { return l.exec(ctx, l.store.Ping) }
+
 type idempotencyLink struct {
 	storeLink
-	store coord.Idempotency
+	store func() coord.Idempotency
 }
 
 func (l idempotencyLink) Reserve(
@@ -226,7 +241,7 @@ func (l idempotencyLink) Reserve(
 	lease time.Duration,
 ) (coord.IdempotencyRecord, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.IdempotencyRecord, error) {
-		return l.store.Reserve(ctx, key, fp, attempt, lease)
+		return l.store().Reserve(ctx, key, fp, attempt, lease)
 	})
 }
 
@@ -235,24 +250,24 @@ func (l idempotencyLink) AssignVersion(
 	version coord.Head, answer []byte,
 ) (coord.IdempotencyRecord, error) {
 	return query(ctx, l.storeLink, func(ctx context.Context) (coord.IdempotencyRecord, error) {
-		return l.store.AssignVersion(ctx, key, fp, attempt, version, answer)
+		return l.store().AssignVersion(ctx, key, fp, attempt, version, answer)
 	})
 }
 
 func (l idempotencyLink) Complete(
 	ctx context.Context, key coord.IdempotentRequest, version coord.Head, level coord.Level,
 ) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.Complete(ctx, key, version, level) })
+	return l.exec(ctx, func(ctx context.Context) error { return l.store().Complete(ctx, key, version, level) })
 }
 
 func (l idempotencyLink) Release(ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.Release(ctx, key, attempt) })
+	return l.exec(ctx, func(ctx context.Context) error { return l.store().Release(ctx, key, attempt) })
 }
 
 func (l idempotencyLink) Retract(
 	ctx context.Context, key coord.IdempotentRequest, attempt coord.AttemptID, version coord.Head,
 ) error {
-	return l.exec(ctx, func(ctx context.Context) error { return l.store.Retract(ctx, key, attempt, version) })
+	return l.exec(ctx, func(ctx context.Context) error { return l.store().Retract(ctx, key, attempt, version) })
 }
 
-func (l idempotencyLink) Ping(ctx context.Context) error { return l.exec(ctx, l.store.Ping) }
+func (l idempotencyLink) Ping(ctx context.Context) error { return l.exec(ctx, l.store().Ping) }

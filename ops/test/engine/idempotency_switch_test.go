@@ -16,7 +16,8 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// site is a cluster whose coordinators reach stores by their places. The place "a/2" is another address of "a".
+// site is a cluster of version 8 whose coordinators reach stores by their places.
+// The place "a/2" is another address of "a".
 type site struct {
 	*cluster.Cluster
 	t      *testing.T
@@ -25,6 +26,7 @@ type site struct {
 	// beforeAssign runs once, when the next version of a request is on its way to a store.
 	beforeAssign atomic.Pointer[func()]
 	calls        atomic.Int64 // calls counts the reservations and assignments of requests.
+	upgradable   bool         // upgradable lets the coordinators that start from now on support cluster version 9.
 }
 
 // withStores starts one coordinator for each list of places, such as "new old". The first founds the cluster.
@@ -40,6 +42,9 @@ func withStores(t *testing.T, blocks []string, scenario func(*site)) {
 		for i, places := range blocks {
 			s.blocks = append(s.blocks, strings.Fields(places))
 			s.AddCoordinator(func(o *engine.Options) {
+				if !s.upgradable {
+					o.Supports = coord.ClusterVersions{Oldest: coord.ClusterVersion8, Newest: coord.ClusterVersion8}
+				}
 				o.Idempotency = s.store(s.blocks[i][0])
 				o.IdempotencyPlace = s.blocks[i][0]
 				for _, place := range s.blocks[i][1:] {
@@ -78,6 +83,9 @@ type observed struct {
 	coord.Idempotency
 	site *site
 }
+
+// Close leaves the store open, because other coordinators share it.
+func (observed) Close() error { return nil }
 
 func (o observed) Reserve(
 	ctx context.Context, key coord.IdempotentRequest, fp coord.Fingerprint, attempt coord.AttemptID,

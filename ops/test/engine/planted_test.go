@@ -22,7 +22,9 @@ func TestPlantedBugs(t *testing.T) {
 	for _, s := range scenariosOnFourNodes {
 		plant(s, s.pathOnFourNodes())
 	}
-	for _, s := range slices.Concat(scenariosInOneRound, uniqueScenarios, namedScenarios, namedRoundScenarios) {
+	for _, s := range slices.Concat(
+		scenariosInOneRound, uniqueScenarios, namedScenarios, namedRoundScenarios, responseScenarios, fenceScenarios,
+	) {
 		plant(s, inOneRound)
 	}
 }

@@ -31,38 +31,38 @@ var recordScenarios = []scenario{
 	}},
 	{withRecords + "an assignment arrives after a release", nil, func(w *world) {
 		late := w.b.hold(onRequest(coord.CallPrepare))
-		first := start(w, func() error { return w.b.update(appendingOnce("x")) })
+		first := start(w, func() error { return w.b.update(appendingWithRecord("x")) })
 		late.await()
-		limited := appendingOnce("x")
+		limited := appendingWithRecord("x")
 		limited.Update = func(coord.State, time.Time) (coord.Mutation, any) { return coord.Mutation{}, nil }
 		limited.Encode = func(any) []byte { return nil }
 		w.Must(w.a.update(limited))
 		expect(w, "records after the release", w.receipts(), 0)
 		late.lift()
 		w.Must(first())
-		w.Must(w.a.update(appendingOnce("x")))
+		w.Must(w.a.update(appendingWithRecord("x")))
 		w.expectValues(values{"x": "10+"})
 	}},
 	{withRecords + "an assignment arrives after a retraction", nil, func(w *world) {
 		late := w.b.hold(onRequest(coord.CallPrepare))
-		first := start(w, func() error { return w.b.update(appendingOnce("x")) })
+		first := start(w, func() error { return w.b.update(appendingWithRecord("x")) })
 		late.await()
 		lost := w.a.reject(on("x", coord.CallApply))
-		w.expectFailure("the second attempt", w.a.update(appendingOnce("x")), coord.ErrNoQuorum, coord.InDoubt)
+		w.expectFailure("the second attempt", w.a.update(appendingWithRecord("x")), coord.ErrNoQuorum, coord.InDoubt)
 		lost.lift()
 		var retracted atomic.Bool
 		w.a.reject(func(c *coord.Call) bool {
 			retracted.CompareAndSwap(false, onRequest(coord.CallApply)(c) && c.Version.Tombstone)
 			return retracted.Load() && onRequest(coord.CallRead, coord.CallHead)(c)
 		})
-		w.expectFailure("the third attempt", w.a.update(appendingOnce("x")), coord.ErrIdempotencyUnavailable,
+		w.expectFailure("the third attempt", w.a.update(appendingWithRecord("x")), coord.ErrIdempotencyUnavailable,
 			coord.NotApplied)
 		expect(w, "the record was retracted", retracted.Load(), true)
 		w.a.heal()
 		w.Must(w.a.update(appending("x"))) // The late version was chosen without this change, and must not take effect.
 		late.lift()
 		w.Must(first())
-		w.Must(w.a.update(appendingOnce("x")))
+		w.Must(w.a.update(appendingWithRecord("x")))
 		w.expectValues(values{"x": "10++"})
 	}},
 	{
@@ -123,12 +123,12 @@ var recordScenarios = []scenario{
 	}},
 	{withRecords + "a request in flight takes its steps during a shutdown", nil, func(w *world) {
 		slow := w.a.delay(onRequest(coord.CallRead), 2*moment)
-		ended := start(w, func() error { return w.a.update(appendingOnce("x")) })
+		ended := start(w, func() error { return w.a.update(appendingWithRecord("x")) })
 		<-slow.hit
 		w.a.Shutdown()
 		w.Must(ended())
 		w.b.put("x", "later") // The key now forgets the change, so only a completed record has the outcome.
-		w.Must(w.b.update(appendingOnce("x")))
+		w.Must(w.b.update(appendingWithRecord("x")))
 		w.expectValues(values{"x": "later"})
 	}},
 	{withRecords + "a write at any level needs a quorum for its record", nil, func(w *world) {
@@ -290,5 +290,12 @@ func appendingOnce(key string) coord.UpdateRequest {
 	req.IdempotencyKey = "once"
 	req.Encode = func(response any) []byte { return []byte(response.(string)) }
 	req.Decode = func(b []byte) (any, error) { return string(b), nil }
+	return req
+}
+
+// appendingWithRecord claims to be too large for a transaction, and so stores its version in its record first.
+func appendingWithRecord(key string) coord.UpdateRequest {
+	req := appendingOnce(key)
+	req.Cost = coord.MaxValueBytes
 	return req
 }

@@ -34,7 +34,7 @@ var otherOperations = []operation{
 	{name: "transaction that only reads", trips: 2, send: readTwoKeys},
 	{name: "keyed write at one", trips: 3, send: write(coord.One), keyed: true},
 	{name: "keyed write", trips: 3, send: write(coord.Quorum), keyed: true},
-	{name: "keyed conditional write", trips: 5, send: writeIfAbsent, keyed: true},
+	{name: "keyed conditional write", trips: 2, send: writeIfAbsent, keyed: true},
 }
 
 type regionalRequest struct {

@@ -21,6 +21,8 @@ type tap struct {
 	catalogs sync.Map
 	buggy    atomic.Bool // See tap.panicInBatch.
 
+	pauses atomic.Pointer[pauses] // See pausedStore.
+
 	scanTime      atomic.Int64 // scanTime is the time.Duration that each scan by name takes.
 	claimingScans atomic.Int64
 }
@@ -53,6 +55,9 @@ func (t *tap) install(o *engine.Options) {
 	o.Wall = func() time.Time {
 		t.panicInBatch()
 		return wall()
+	}
+	if o.Idempotency != nil {
+		o.Idempotency = pausedStore{o.Idempotency, t}
 	}
 	connect := o.Connect
 	o.Connect = func(n coord.StorageNode) (coord.Replica, error) {

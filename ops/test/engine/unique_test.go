@@ -270,7 +270,7 @@ func TestUnique_RoundTrips(t *testing.T) {
 		{"a delete", coord.WriteRequest{Key: ada}, map[path]int{inOneRound: 6, withLocks: 6}},
 	}
 	onBothPaths(t, func(t *testing.T, p path) {
-		s := scenario{script: withUniqueNames(func(w *world) {
+		s := scenario{name: withRecords, script: withUniqueNames(func(w *world) {
 			// Until then, a write with an idempotency key also looks for a record.
 			time.Sleep(time.Until(time.UnixMilli(w.Topology().UniqueChanges[0].Retried)))
 			for _, write := range writes {

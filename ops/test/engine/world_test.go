@@ -155,6 +155,7 @@ func (s *scenario) try(t *testing.T, p path, seed uint64) error {
 		config.WithoutGroups = p == withLocks
 	}
 	config.ClusterStore = strings.HasPrefix(s.name, withRecords)
+	config.BeforeUpgrade = strings.HasSuffix(s.name, beforeUpgrade)
 	config.Stamps = strings.HasPrefix(s.name, withStamps)
 	return cluster.Try(t, p.of(config), func(c *cluster.Cluster) {
 		w.Cluster = c

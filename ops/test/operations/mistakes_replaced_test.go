@@ -78,6 +78,7 @@ func TestOwnership_SupersededDiskCannotJoin(t *testing.T) {
 		s.replaceFirstMachine()
 		old := s.Nodes()[0]
 		old.Start()
+		s.Refresh() // CheckMove goes by the topology that its coordinator knows.
 		members := s.Coordinators[1].Engine().Members
 		_, err := members.AddNode(s.Context(), old.Registration())
 		s.wantSuperseded(err)

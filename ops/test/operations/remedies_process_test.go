@@ -141,8 +141,8 @@ var processStories = []story[*machine]{
 		m.writePasswords("wrong", "wrong")
 		m.cluster.Postgres.Start(m.t)
 		m.Restart()
-		m.reads(failing, "Postgres (metadata store) rejects the credentials")
-		m.reads(failing, "Redis (idempotency store) rejects the credentials")
+		m.reads(degraded, "Postgres (metadata store) rejects the credentials")
+		m.reads(degraded, "Redis (idempotency store) rejects the credentials")
 		m.writePasswords(postgrestest.Password, harness.RedisPassword)
 	}},
 	{verdict.Secure, "an open coordinator is secured", func(m *machine) {

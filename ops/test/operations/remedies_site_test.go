@@ -59,7 +59,12 @@ func TestVerdict_RemediesHeal(t *testing.T) {
 }
 
 func newSite(t *testing.T, remedy verdict.Remedy) *site {
-	s := &site{Cluster: cluster.New(t, cluster.Config{VirtualNodes: 16}), health: health.New(nil)}
+	config := cluster.Config{VirtualNodes: 16}
+	if remedy == verdict.SwitchIdempotency { // In a later version, any store will do.
+		config.Supports = coord.ClusterVersions{Oldest: coord.ClusterVersion8, Newest: coord.ClusterVersion8}
+		config.Options = func(o *engine.Options) { o.Supports = config.Supports }
+	}
+	s := &site{Cluster: cluster.New(t, config), health: health.New(nil)}
 	s.operator = operator{t: t, remedy: remedy, command: s.cli}
 	s.eventually = func(check func() error) { s.Eventually("status", check) }
 	s.n1 = s.Node("n1")

@@ -54,7 +54,7 @@ func (m *machine) checkHealth() error {
 // It returns the variables for their ports and the database.
 func startStores(t *testing.T) []string {
 	postgres := must.Value(url.Parse(postgrestest.Start(t).Database(t)))(t)
-	records := redistest.Start(t, redistest.Options{Password: postgrestest.Password, AppendOnly: true})
+	records := redistest.Start(t, redistest.Options{Password: postgrestest.Password})
 	_, redis := harness.SplitAddress(t, records.Addr())
 	return []string{
 		"DATABASE_PORT=" + postgres.Port(), "DATABASE_NAME=" + postgres.Path[1:], fmt.Sprint("REDIS_PORT=", redis),

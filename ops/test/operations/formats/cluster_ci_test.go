@@ -34,7 +34,7 @@ func thawWithPostgres(t *testing.T, statements string) *thawed {
 	return c
 }
 
-func TestNewRecordsGoToTheConfiguredStore(t *testing.T) {
+func TestNewRecordsGoToTheNodes(t *testing.T) {
 	c := thawWithPostgres(t, "")
 	c.finish()
 	increment := &pb.IncrementKeyValueRequest{TenantId: tenant, Key: "new", Delta: 1, IdempotencyKey: "new"}
@@ -47,11 +47,12 @@ func TestNewRecordsGoToTheConfiguredStore(t *testing.T) {
 }
 
 // The coordinator had died after assigning the versions.
-func TestUnfinishedRecordsInPostgresAreCompleted(t *testing.T) {
+func TestUnfinishedRecordsInPostgresMoveToTheNodes(t *testing.T) {
 	c := thawWithPostgres(t, "UPDATE idempotency_records SET state = 2, level = 0 WHERE state = 3")
 	c.finish()
 	wantDuplicates(t, c.client)
-	harness.Eventually(t, harness.StartTimeout, c.wantCount("idempotency_records WHERE state = 2", 0))
+	c.stores.execute(t, "DELETE FROM idempotency_records")
+	wantDuplicates(t, c.client)
 }
 
 func TestRecordsInPostgresAreDroppedOnceTheyHaveExpired(t *testing.T) {

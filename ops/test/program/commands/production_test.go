@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/pairdb/coordinator/backends/postgrestest"
-	"github.com/pairdb/coordinator/backends/redistest"
 	"github.com/pairdb/coordinator/ops/test/internal/harness"
+	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
@@ -185,45 +185,47 @@ func TestOneKeyOneEffect(t *testing.T) {
 	}
 }
 
-// A coordinator reports that its idempotency store has lost records.
-func TestLostIdempotencyRecords(t *testing.T) {
+// Each deposit is sent through both coordinators.
+func TestCountersStayExactWhateverRedisDoes(t *testing.T) {
 	t.Parallel()
-	// begin starts a coordinator, and returns it after a request with an idempotency key.
-	begin := func(t *testing.T, dir, store string) *harness.Process {
-		p := harness.StartConfigured(t, "c", dir, store+"\nstorage { embedded = 1 }\n")
-		for _, command := range []string{"tenant create default -rf 1", "incr n -idempotency-key once"} {
-			if _, stderr, code := p.Command(strings.Fields(command)...); code != 0 {
-				t.Fatalf("%s: %s", command, stderr)
-			}
-		}
-		return p
-	}
-	reports := func(t *testing.T, p *harness.Process) {
-		harness.Eventually(t, harness.StartTimeout, p.Logged("lost idempotency records"))
-		if losses := harness.Metric(t, p, "coordinator_idempotency_losses_total"); losses != 1 {
-			t.Errorf("%v losses are counted, want 1", losses)
+	p := harness.StartCluster(t, withRecordsIn("redis"))
+	clients := []pb.CoordinatorServiceClient{p.Coordinators[0].Dial(), p.Coordinators[1].Dial()}
+	command := func(words ...any) func() error {
+		return func() error {
+			_, err := p.Redis.Do(t.Context(), words...)
+			return err
 		}
 	}
-	t.Run("Redis Cluster with one address", func(t *testing.T) {
-		t.Parallel()
-		servers := redistest.StartCluster(t, 2)
-		const store = "idempotency \"redis\" {\n address = %q\n cluster = true\n may_lose_records = true\n}"
-		p := begin(t, t.TempDir(), fmt.Sprintf(store, servers[0].Addr()))
-		harness.Eventually(t, harness.StartTimeout, p.Logged(servers[1].Addr()+" has appendonly no"))
-		for _, server := range servers {
-			if _, err := server.Do(t.Context(), "FLUSHALL"); err != nil {
-				t.Fatal(err)
+	deposit := func(through, number int) *pb.IncrementKeyValueResponse {
+		return must.Value(clients[through].IncrementKeyValue(t.Context(), &pb.IncrementKeyValueRequest{
+			TenantId: "default", Key: "balance", Delta: 1, IdempotencyKey: fmt.Sprint("deposit-", number),
+		}))(t)
+	}
+
+	faults := []struct {
+		name   string
+		inject func() error
+	}{
+		{"without a log", command("config", "set", "appendonly", "no")},
+		{"flushed", command("flushall")},
+		{"full", command("config", "set", "maxmemory", "1")},
+		{"evicting", command("config", "set", "maxmemory-policy", "allkeys-lru")},
+		{"demoted", command("replicaof", "127.0.0.1", "1")},
+		{"paused", p.Redis.Pause},
+		{"killed", p.Redis.Kill},
+		{"restarted", p.Redis.Restart},
+	}
+	for number, fault := range faults {
+		must.Succeed(t, fault.inject())
+		if got := deposit(0, number); got.GetIsDuplicate() || got.GetValue() != int64(number+1) {
+			t.Errorf("Redis is %s, and a new deposit returns %v", fault.name, got)
+		}
+		for earlier := range number + 1 {
+			if got := deposit(1, earlier); !got.GetIsDuplicate() || got.GetValue() != int64(earlier+1) {
+				t.Errorf("Redis is %s, and the retry of deposit %d returns %v", fault.name, earlier, got)
 			}
 		}
-		reports(t, p)
-	})
-	t.Run("Badger, during a restart", func(t *testing.T) {
-		t.Parallel()
-		dir := t.TempDir()
-		store := func() string { return fmt.Sprintf(`idempotency "badger" { path = %q }`, t.TempDir()) }
-		begin(t, dir, store()).Terminate()
-		reports(t, harness.StartConfigured(t, "c", dir, store()+"\nstorage { embedded = 1 }\n"))
-	})
+	}
 }
 
 // Requests that do not need a failed Postgres or Redis are still served.
@@ -240,7 +242,7 @@ func TestDegradation(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		_, err := client.WriteKeyValue(ctx, &pb.WriteKeyValueRequest{
-			TenantId: "default", Key: "k", Value: []byte(id), IdempotencyKey: id,
+			TenantId: "default", Key: "k", Value: []byte(id), IdempotencyKey: id, Consistency: "one",
 		})
 		return err
 	}
@@ -253,7 +255,7 @@ func TestDegradation(t *testing.T) {
 		err := keyed("during")
 		reason, outcome := harness.InfoOf(err)
 		if reason != "IDEMPOTENCY_UNAVAILABLE" || status.Code(err) != codes.Unavailable || outcome != "in_doubt" {
-			t.Errorf("a keyed write without Redis: %v, outcome %q", err, outcome)
+			t.Errorf("a keyed write at one without Redis: %v, outcome %q", err, outcome)
 		}
 		for range 20 {
 			if err := harness.Write(t, client, "k", "w", "quorum"); err != nil {

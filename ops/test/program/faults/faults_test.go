@@ -231,10 +231,7 @@ func TestExcusedFailures(t *testing.T) {
 		},
 		"Redis": {[]*outage{{server: store, from: at(9)}}, failure{write: true}, false},
 		"Redis, keyed": {
-			[]*outage{{server: store, from: at(9)}}, failure{write: true, keyed: true}, true,
-		},
-		"Redis earlier, keyed": {
-			[]*outage{{server: store, from: at(8), to: at(9)}}, failure{write: true, keyed: true}, false,
+			[]*outage{{server: store, from: at(9)}}, failure{write: true, keyed: true}, false,
 		},
 		"coordinator, read": {[]*outage{{server: first, from: at(9)}}, failure{}, false},
 		"coordinator, in doubt": {

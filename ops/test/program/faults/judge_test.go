@@ -122,7 +122,6 @@ type failure struct {
 	language, what string
 	from, to       time.Time
 	write, keyed   bool
-	transaction    bool   // A transaction keeps its idempotency key on the storage nodes.
 	key, prefix    string // An operation has a key, or lists a prefix. A transaction has neither.
 	changed        string // the key of a conditional write
 	err            error
@@ -465,8 +464,7 @@ func (r *round) count(c caller, f failure) {
 }
 
 // excused reports whether something that the operation needed was missing at some time
-// while it was in progress: a quorum of its replicas, a coordinator, or Redis for a write
-// with an idempotency key. No operation needs Postgres.
+// while it was in progress: a quorum of its replicas, or a coordinator. No operation needs Postgres or Redis.
 func (r *round) excused(f failure) bool {
 	for _, o := range r.outages {
 		if o.from.After(f.to) || (!o.to.IsZero() && o.to.Before(f.from)) {
@@ -477,9 +475,6 @@ func (r *round) excused(f failure) bool {
 		}
 		if o.fault.serving {
 			continue
-		}
-		if o.stops(roleRedis) && f.keyed && !f.transaction {
-			return true
 		}
 		// Without an idempotency key, a write that a coordinator had received when it
 		// died cannot be repeated.

@@ -113,8 +113,8 @@ func TestOnlyReplicasExcuseFailures(t *testing.T) {
 		{ring.ByTag, failure{key: "{1}a", keyed: true}, 3},
 		{ring.ByTag, failure{prefix: "a{1}"}, 3},
 		{ring.ByTag, failure{prefix: "a"}, 10},
-		{ring.ByTag, failure{transaction: true}, 10},
-		{ring.ByTenant, failure{transaction: true}, 3},
+		{ring.ByTag, failure{what: "transfer"}, 10},
+		{ring.ByTenant, failure{what: "transfer"}, 3},
 	} {
 		r.placement.Rule = c.rule
 		got := 0

@@ -85,7 +85,7 @@ func (r *round) bankThrough(ctx context.Context, c caller, s *server, rng *rand.
 			switch began := time.Now(); {
 			case kind < 17:
 				err := r.commit(context.Background(), c, t)
-				count(failure{what: "transfer", from: began, write: true, keyed: t.keyed, transaction: true, err: err})
+				count(failure{what: "transfer", from: began, write: true, keyed: t.keyed, err: err})
 			case kind < 19:
 				hurried, cancel := context.WithTimeout(ctx, short)
 				defer cancel()

@@ -26,7 +26,7 @@ func withoutRecovery() []string {
 		// The goroutine calls only what recovers by itself: a state machine through operation.step, a waiter through
 		// operation.callBack, the loading of a tenant, the opening of an operation, or the serving of a stream.
 		`kv.Done kv.setTimer kv.cancellable kv.reserveOrYield kv.resume kv.StartTransfer kv.StartWrite kv.StartRead
-		kv.arm kv.join kv.startBatch limit.measureSoon storage.openPipe storage.run watch.spawn`,
+		kv.arm kv.join kv.startBatch limit.measureSoon response.run storage.openPipe storage.run watch.spawn`,
 		// The goroutine only moves bytes or requests between queues that many requests share, under their lock. After a
 		// panic, the queue could give a response to the wrong request.
 		`redis.newDuplex redis.staysSilent storage.newLink storage.session txn.startSoon`,

@@ -68,6 +68,14 @@ const (
 	NotCopied         Bug = "the scans of maintenance skip stamped keys"
 )
 
+// The store of responses.
+const (
+	NoClusterInName    Bug = "the name of an entry lacks the id of the cluster"
+	EntryIgnoresUndo   Bug = "an entry answers a retry whose write was undone"
+	StoresBeforeCommit Bug = "an entry is stored although its write has not met its level"
+	OldWayGoesOn       Bug = "an attempt follows the old store's record after the upgrade"
+)
+
 // Migrations.
 const (
 	CurrentSetOnly        Bug = "in a joint epoch, a majority of the current replicas is enough"
