@@ -17,7 +17,7 @@ import (
 func observe(t *testing.T, e *engine.Coordinator, key string) (holds func() bool) {
 	t.Helper()
 	read := func() coord.State {
-		r, err := e.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+		r, err := e.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
 		if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
 			t.Fatal(err)
 		}

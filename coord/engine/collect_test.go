@@ -23,7 +23,7 @@ func withCollector(t *testing.T, config cluster.Config, test func(*cluster.Clust
 	cluster.Run(t, config, func(c *cluster.Cluster) {
 		e := c.Engine()
 		test(c, func() *gc.Collector {
-			return gc.New(e.Cluster, c.Metadata, e.KV, e.Transactions, gc.Options{TombstoneGrace: time.Second})
+			return gc.New(e.Cluster, c.Metadata, e.KV, e.Locks, gc.Options{TombstoneGrace: time.Second})
 		})
 	})
 }

@@ -43,8 +43,9 @@ type Coordinator struct {
 	Cluster *cluster.Cluster // Cluster knows the topology and the storage nodes.
 	Tenants *cluster.Tenants // Tenants creates, changes and caches tenants.
 	KV      *kv.Executor     // KV runs operations on single keys, and does not wait for transactions' locks.
+	Locks   *txn.Manager     // Locks runs the operations that wait for them, such as the clients' reads.
 	Writes  *write.Writer    // Writes runs the clients' writes of one key.
-	// Transactions runs the transactions and reads of clients, which respect locks and unique indexes.
+	// Transactions runs the clients' transactions.
 	Transactions *unique.Enforcer
 	Queries      *query.Runner
 	Indexes      query.Indexes
@@ -140,22 +141,21 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		PreviousPlace: o.PreviousPlace, Former: o.FormerRecords,
 	}
 
-	keys.Reserve = c.Idempotency.Reserve
-	keys.Prepare = c.Idempotency.Prepare
+	keys.Records = c.Idempotency
 	keys.Nested = false
 	c.KV = kv.New(state, hints, keys)
 	scanner := rangescan.Scanner{Cluster: state, Keys: c.KV}
 	locks.Scan = scanner.Scan
 	locks.EndClaims = scanner.EndClaims
-	transactions := txn.New(c.KV, locks)
-	c.Queries = &query.Runner{Cluster: state, Executor: c.KV, Settle: transactions.SettleUpTo}
+	c.Locks = txn.New(c.KV, locks)
+	c.Queries = &query.Runner{Cluster: state, Executor: c.KV, Settle: c.Locks.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}
 	c.Transactions = &unique.Enforcer{
-		Manager: transactions, Cluster: state, Queries: c.Queries, WriteTimeout: o.WriteTimeout,
+		Transactions: c.Locks, Cluster: state, Queries: c.Queries, WriteTimeout: o.WriteTimeout,
 	}
 	c.Writes = &write.Writer{
-		Cluster: state, HotKeys: c.HotKeys, Keys: c.KV, Transactions: transactions, Unique: c.Transactions,
-		Records: records, Former: o.FormerRecords, ReserveRecord: c.Idempotency.Reserve, AdmitStamp: c.horizon.Admit,
+		Cluster: state, HotKeys: c.HotKeys, Keys: c.KV, Transactions: c.Locks, Unique: c.Transactions,
+		Records: records, Former: o.FormerRecords, Stores: c.Idempotency, AdmitStamp: c.horizon.Admit,
 		WriteTimeout: o.WriteTimeout, DefaultLevel: o.DefaultLevel, IdempotencyTTL: o.IdempotencyTTL,
 	}
 	if o.Responses != nil {
@@ -178,7 +178,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		CopyRate: o.CopyRate, CleanupDelay: o.CleanupDelay,
 	})
 	stripDelay := max(o.WriteTimeout, o.ReadTimeout) + o.MaxClockOffset
-	c.collector = gc.New(state, o.Metadata, c.KV, c.Transactions, gc.Options{
+	c.collector = gc.New(state, o.Metadata, c.KV, c.Locks, gc.Options{
 		Receipts:       receipts,
 		StripDelay:     stripDelay,
 		TombstoneGrace: o.TombstoneGrace, PurgeDelay: o.TenantTTL + o.WriteTimeout + coord.MessageLifetime,
@@ -187,8 +187,8 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Deadline: o.ErasureDeadline, StripDelay: stripDelay,
 		Repair: c.Repairs.RepairAll, Purge: c.collector.Purge, Collect: c.collector.Collect,
 	})
-	c.Watches = watch.New(state, c.KV, c.Transactions, o.TombstoneGrace)
-	c.Backups = backup.New(state, c.KV, c.Transactions, backup.Options{
+	c.Watches = watch.New(state, c.KV, c.Locks, o.TombstoneGrace)
+	c.Backups = backup.New(state, c.KV, c.Locks, backup.Options{
 		Metadata: o.Metadata, ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Commit: txn.Commit,
 		CopyRate: o.CopyRate, TombstoneGrace: o.TombstoneGrace, Promises: sweeper,
 	})
@@ -205,7 +205,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	running, stop := context.WithCancel(context.Background())
 	c.stop = stop
 	for _, run := range []task{
-		state.Run, hints.Run, steps.Run, lockedSteps.Run, c.KV.Run, c.Transactions.Run, c.Watches.Run,
+		state.Run, hints.Run, steps.Run, lockedSteps.Run, c.KV.Run, c.Locks.Run, c.Watches.Run,
 		c.Backups.Run, detector.Run, c.lease.run, placeholders.Run,
 		c.onceAwake(c.Idempotency.Run), c.onceAwake(c.horizon.Run), c.watchResponses,
 	} {
@@ -251,7 +251,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	}
 	// Transactions end first, because releasing their locks needs further writes. Background work such as hinted
 	// handoff stops last, because the remaining writes may leave hints.
-	err := c.Transactions.Drain(ctx)
+	err := c.Locks.Drain(ctx)
 	err = errors.Join(err, c.Cluster.InFlight.Drain(ctx))
 	c.Writes.Close()
 	c.stop()
@@ -264,7 +264,7 @@ func (c *Coordinator) Keys(ctx context.Context, m coord.Meter, req coord.KeysReq
 	if req.OneMoment {
 		return c.Queries.Keys(ctx, m, req)
 	}
-	return c.KV.Keys(ctx, m, req, c.Transactions)
+	return c.KV.Keys(ctx, m, req, c.Locks)
 }
 
 // ReadsTogether reports whether Keys can serve the reads of named keys at a level, and so show one moment.

@@ -178,7 +178,7 @@ func TestKV_ValuesOfAllKinds(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			r, err := e.Transactions.Read(t.Context(), coord.Free{},
+			r, err := e.Locks.Read(t.Context(), coord.Free{},
 				coord.ReadRequest{Tenant: cluster.Tenant, Key: name})
 			if err != nil || !bytes.Equal(r.Value, value) {
 				t.Errorf("%s: %d bytes, %v", name, len(r.Value), err)

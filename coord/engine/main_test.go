@@ -68,7 +68,7 @@ func put(t testing.TB, e *engine.Coordinator, key, value string, level coord.Lev
 
 func get(t testing.TB, e *engine.Coordinator, key string, level coord.Level) (string, error) {
 	t.Helper()
-	r, err := e.Transactions.Read(t.Context(), coord.Free{},
+	r, err := e.Locks.Read(t.Context(), coord.Free{},
 		coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level})
 	return string(r.Value), err
 }

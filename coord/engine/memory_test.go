@@ -134,7 +134,7 @@ func TestKV_AllocationBudget(t *testing.T) {
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		_, err := e.Transactions.Read(ctx, coord.Free{},
+		_, err := e.Locks.Read(ctx, coord.Free{},
 			coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum})
 		if err != nil {
 			t.Fatal(err)
@@ -174,7 +174,7 @@ func BenchmarkRead(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		_, err := e.Transactions.Read(ctx, coord.Free{},
+		_, err := e.Locks.Read(ctx, coord.Free{},
 			coord.ReadRequest{Tenant: cluster.Tenant, Key: "k", Level: coord.Quorum})
 		if err != nil {
 			b.Fatal(err)
@@ -198,7 +198,7 @@ func TestKV_EachWaiterIsNotifiedOnce(t *testing.T) {
 						Tenant: cluster.Tenant, Key: "k", Value: []byte("v"), Deadline: due,
 					}, w)
 				} else {
-					e.Transactions.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{
+					e.Locks.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{
 						Tenant: cluster.Tenant, Key: "k", Deadline: due,
 					}, w)
 				}
@@ -234,7 +234,7 @@ func TestKV_AllocationBudgetOfStartedOperations(t *testing.T) {
 		}
 	})
 	reads := testing.AllocsPerRun(2000, func() {
-		e.Transactions.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{
+		e.Locks.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{
 			Tenant: cluster.Tenant, Key: "k", Deadline: due,
 		}, w)
 		<-w.notified

@@ -68,7 +68,7 @@ func TestKV_StartedOperations(t *testing.T) {
 		if err := w.wait(t); err != nil || !w.written.Duplicate {
 			t.Fatalf("the same write again: %+v, %v", w.written, err)
 		}
-		e.Transactions.StartRead(context.Background(), coord.Free{},
+		e.Locks.StartRead(context.Background(), coord.Free{},
 			coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}, w)
 		if err := w.wait(t); err != nil || !bytes.Equal(w.found.Value, []byte("v")) {
 			t.Fatalf("read: %+v, %v", w.found, err)
@@ -78,7 +78,7 @@ func TestKV_StartedOperations(t *testing.T) {
 		if err := w.wait(t); err != nil {
 			t.Fatalf("delete: %v", err)
 		}
-		e.Transactions.StartRead(context.Background(), coord.Free{},
+		e.Locks.StartRead(context.Background(), coord.Free{},
 			coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}, w)
 		if err := w.wait(t); !errors.Is(err, coord.ErrKeyNotFound) {
 			t.Errorf("read of a deleted key: %v", err)
@@ -87,7 +87,7 @@ func TestKV_StartedOperations(t *testing.T) {
 		if err := w.wait(t); !errors.Is(err, coord.ErrTenantNotFound) || outcome(err) != coord.NotApplied {
 			t.Errorf("write of an unknown tenant: %v", err)
 		}
-		e.Transactions.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{Tenant: "nobody", Key: "k"}, w)
+		e.Locks.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{Tenant: "nobody", Key: "k"}, w)
 		if err := w.wait(t); !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("read of an unknown tenant: %v", err)
 		}
@@ -98,7 +98,7 @@ func TestKV_StartedOperations(t *testing.T) {
 		if err := w.wait(t); !errors.Is(err, coord.ErrShuttingDown) || outcome(err) != coord.NotApplied {
 			t.Errorf("write after Close: %v", err)
 		}
-		e.Transactions.StartRead(context.Background(), coord.Free{},
+		e.Locks.StartRead(context.Background(), coord.Free{},
 			coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}, w)
 		if err := w.wait(t); !errors.Is(err, coord.ErrShuttingDown) {
 			t.Errorf("read after Close: %v", err)
@@ -125,7 +125,7 @@ func TestKV_DeadlineOfARequest(t *testing.T) {
 			Tenant: cluster.Tenant, Key: "k", Value: []byte("x"), Deadline: time.Now().Add(soon),
 		})
 		late("write that has sent nothing", err, coord.NotApplied)
-		_, err = e.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{
+		_, err = e.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{
 			Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(soon),
 		})
 		if !errors.Is(err, coord.ErrDeadlineExceeded) {
@@ -136,7 +136,7 @@ func TestKV_DeadlineOfARequest(t *testing.T) {
 			Tenant: cluster.Tenant, Key: "k", Value: []byte("x"), Deadline: time.Now().Add(soon),
 		}, w)
 		late("started write that has sent nothing", w.wait(t), coord.NotApplied)
-		e.Transactions.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{
+		e.Locks.StartRead(context.Background(), coord.Free{}, coord.ReadRequest{
 			Tenant: cluster.Tenant, Key: "k", Deadline: time.Now().Add(soon),
 		}, w)
 		if err := w.wait(t); !errors.Is(err, coord.ErrDeadlineExceeded) {

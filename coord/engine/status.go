@@ -22,7 +22,7 @@ func (c *Coordinator) Counters() coord.Counters {
 		CachedTenants: cached, EvictedTenants: evicted,
 		Catalog: c.Cluster.Catalog().Stats(), Watches: watches.Open,
 		WatchResyncs: watches.Resyncs, WatchExpiries: watches.Expiries, StampsOffered: c.StampTime() != 0,
-		Transactions: c.Transactions.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
+		Transactions: c.Locks.Stats(), LastBackup: c.Backups.Last(), BackupPause: pause, LostSnapshots: lost,
 		QueryVisits: c.Queries.Visits.Load(), QueryReads: c.Queries.Reads.Load(), PageClaims: c.Queries.Claims.Load(),
 		QueryAdvice: c.Queries.Advised.Load(),
 

@@ -66,7 +66,7 @@ func TestCluster_Tenants(t *testing.T) {
 		if v, err := get(t, e, "k", coord.Quorum); v != "v" || err != nil {
 			t.Errorf("cached tenant without metadata: %q, %v", v, err)
 		}
-		_, err = e.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{Tenant: "unseen", Key: "k"})
+		_, err = e.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{Tenant: "unseen", Key: "k"})
 		if !errors.Is(err, coord.ErrTenantNotFound) {
 			t.Errorf("unseen tenant without metadata: %v", err)
 		}

@@ -88,7 +88,7 @@ func TestKV_TraceOfAWriteAndARead(t *testing.T) {
 			t.Errorf("the version is %s", winner.String())
 		}
 		trace = new(coord.Trace)
-		_, err = coordinator.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{
+		_, err = coordinator.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{
 			Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace,
 		})
 		if err != nil {
@@ -128,7 +128,7 @@ func TestKV_TraceWithANodeDownAndThenBehind(t *testing.T) {
 		}
 		c.Node("n2").SetReach(cluster.Up)
 		trace = new(coord.Trace)
-		_, err = coordinator.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{
+		_, err = coordinator.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{
 			Tenant: cluster.Tenant, Key: "cart", Level: coord.All, Trace: trace,
 		})
 		if err != nil {
@@ -157,7 +157,7 @@ func TestKV_TraceShowsHedges(t *testing.T) {
 		}
 		hold(t, c.Node(first.Replicas[0].Node.ID))
 		trace := new(coord.Trace)
-		_, err = coordinator.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{
+		_, err = coordinator.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{
 			Tenant: cluster.Tenant, Key: "cart", Level: coord.Quorum, Trace: trace,
 		})
 		if err != nil {

@@ -92,7 +92,7 @@ func TestRebalance_ClusterAdoptsZones(t *testing.T) {
 			if len(seen) != 3 {
 				t.Errorf("key %d is in zones %v", i, seen)
 			}
-			got, err := e.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{
+			got, err := e.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{
 				Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All,
 			})
 			if err != nil || string(got.Value) != "value" {
@@ -166,7 +166,7 @@ func TestRebalance_LostZoneIsRemoved(t *testing.T) {
 		}
 		completed(t, e, m)
 		for i := range 50 {
-			got, err := e.Transactions.Read(t.Context(), coord.Free{}, coord.ReadRequest{
+			got, err := e.Locks.Read(t.Context(), coord.Free{}, coord.ReadRequest{
 				Tenant: cluster.Tenant, Key: fmt.Sprint(i), Level: coord.All,
 			})
 			if err != nil || string(got.Value) != "value" {

@@ -88,7 +88,7 @@ func (c *coordinator) attachConsole(e *engine.Coordinator) {
 	c.judge.engine.Store(e)
 	c.console.Attach(&console.Engine{
 		Status: e, Replicas: e.KV, Cluster: e.Cluster, Migrations: e.Members,
-		Read: e.Transactions.Read, Watch: e.Watches.Watch, Tenants: e.Tenants.Tenants,
+		Read: e.Locks.Read, Watch: e.Watches.Watch, Tenants: e.Tenants.Tenants,
 	})
 }
 

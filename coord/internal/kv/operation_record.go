@@ -10,7 +10,7 @@ import (
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// preparedStore is a result of Options.Prepare whose usual steps never block. It serves one attempt of a plain write.
+// preparedStore is a result of Records.Prepare whose usual steps never block. It serves one attempt of a plain write.
 type preparedStore interface {
 	// StartAssignVersion is coord.Idempotency.AssignVersion, but returns at once. done must not block.
 	StartAssignVersion(
@@ -19,7 +19,7 @@ type preparedStore interface {
 	SkipsComplete(version coord.Head, level coord.Level) bool
 }
 
-// copiedStore is a result of Options.Reserve whose records no backup can read.
+// copiedStore is a result of Records.Reserve whose records no backup can read.
 type copiedStore interface {
 	// CopyToNodes stores an assigned record on the storage nodes, and returns the record that the attempt must follow.
 	CopyToNodes(context.Context, coord.IdempotentRequest, coord.IdempotencyRecord) (coord.IdempotencyRecord, error)
@@ -47,7 +47,7 @@ func (o *operation) startStoreStep(step protocol.StoreStep, store coord.Idempote
 // prepareRecord takes the place of a blind attempt's reservation, if the store that decides the request needs none.
 func (o *operation) prepareRecord(args *protocol.RecordArguments) {
 	var store coord.Idempotency
-	fault := panics.Try(func() { store = o.x.options.Prepare(o.record, args.Attempt) })
+	fault := panics.Try(func() { store = o.x.options.Records.Prepare(o.record, args.Attempt) })
 
 	switch {
 	case fault != nil:
@@ -172,7 +172,8 @@ func (o *operation) reserveRecord(
 	err = o.reserveOrYield(func() (err error) {
 		// A panic passes reserveOrYield as an error, because that must stop its timer before the operation ends.
 		defer panics.Catch(&err)
-		record, store, err = o.x.options.Reserve(ctx, o.record, args.Fingerprint, args.Attempt, o.reservationTime())
+		records := o.x.options.Records
+		record, store, err = records.Reserve(ctx, o.record, args.Fingerprint, args.Attempt, o.reservationTime())
 		return err
 	})
 	panics.Resume(err)

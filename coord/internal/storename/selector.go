@@ -119,13 +119,10 @@ const sealWriter = coord.MovedSeal
 // Prepare takes the place of Reserve for a blind attempt, whose assignment will find any record. It never blocks.
 // Only the cluster store, which keeps no reservations, permits that. In all other cases, Prepare returns nil.
 func (s *Selector) Prepare(key coord.IdempotentRequest, attempt coord.AttemptID) coord.Idempotency {
-	if key.Stamp != 0 {
-		if err := s.options.AdmitStamp(key.Stamp); err != nil {
-			return nil // Reserve returns the error.
-		}
-		return s.options.Prepare(key, attempt)
+	if key.Stamp != 0 && s.options.AdmitStamp(key.Stamp) != nil {
+		return nil // Reserve returns the error.
 	}
-	if nodesDecide(s.cluster) {
+	if key.Stamp != 0 || nodesDecide(s.cluster) {
 		return s.options.Prepare(key, attempt)
 	}
 

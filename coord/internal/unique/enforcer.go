@@ -13,10 +13,10 @@ import (
 	"github.com/pairdb/coordinator/coord/term"
 )
 
-// Enforcer is a txn.Manager whose transactions obey the unique indexes. It is safe for concurrent use, and must not be
-// copied. All exported fields are required.
+// Enforcer makes transactions obey the unique indexes. It is safe for concurrent use, and must not be copied.
+// All exported fields are required.
 type Enforcer struct {
-	*txn.Manager
+	Transactions *txn.Manager
 	Cluster      *cluster.Cluster
 	Queries      *query.Runner
 	WriteTimeout time.Duration
@@ -40,7 +40,7 @@ func (e *Enforcer) Transact(
 	if req.MayLack {
 		req.HeadSuffices = nil // The old value shows what a change frees.
 	}
-	return e.Manager.Transact(ctx, m, req)
+	return e.Transactions.Transact(ctx, m, req)
 }
 
 // indexes returns the newest definitions. They are at least as new as the lease of any earlier cluster.Permit.

@@ -138,7 +138,8 @@ func (t *transaction) search(ctx context.Context, taken taking, most int) (searc
 
 	// In the other order, a key could take the value between the two steps, and neither would show it.
 	s := search{guard: guardOf(taken.value)}
-	guard, err := e.Read(ctx, t.meter, coord.ReadRequest{Tenant: t.tenant, Key: s.guard, Level: coord.Quorum})
+	read := coord.ReadRequest{Tenant: t.tenant, Key: s.guard, Level: coord.Quorum}
+	guard, err := e.Transactions.Read(ctx, t.meter, read)
 	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {
 		return search{}, err
 	}

@@ -112,7 +112,7 @@ func (x *Writer) findRecord(
 	fingerprint := coord.Fingerprint(attempt) // It matches no request, so no plain write adopts the seal's version.
 	pause := backoff.Backoff{First: time.Millisecond, Limit: maxSealPause}
 	for {
-		record, store, err := x.ReserveRecord(ctx, request, fingerprint, attempt, sealLease)
+		record, store, err := x.Stores.Reserve(ctx, request, fingerprint, attempt, sealLease)
 		reserved := err == nil && record.State == coord.RecordReserved && record.Attempt == attempt
 		if reserved && !seals {
 			return coord.IdempotencyRecord{}, store.Release(ctx, request, attempt)

@@ -2,7 +2,6 @@ package write
 
 import (
 	"cmp"
-	"context"
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
@@ -40,11 +39,8 @@ type Writer struct {
 	Records      *receipt.Store
 	Responses    *response.Cache     // Responses is nil without a store.
 	Former       coord.FormerRecords // Former is nil unless the metadata store is Postgres.
+	Stores       kv.Records          // Stores has the records that say which way a request has taken.
 
-	// ReserveRecord is storename.Selector.Reserve.
-	ReserveRecord func(
-		context.Context, coord.IdempotentRequest, coord.Fingerprint, coord.AttemptID, time.Duration,
-	) (coord.IdempotencyRecord, coord.Idempotency, error)
 	// AdmitStamp rejects a stamp that the cluster cannot honour.
 	AdmitStamp func(coord.Stamp) error
 

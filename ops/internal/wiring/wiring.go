@@ -15,7 +15,7 @@ import (
 // Gate returns the parts of e that execute the requests of applications.
 func Gate(e *engine.Coordinator) *entry.Engine {
 	return &entry.Engine{
-		StartWrite: e.Writes.StartWrite, Transactions: transactions{e.Transactions, e}, Tenants: e.Tenants,
+		StartWrite: e.Writes.StartWrite, Transactions: transactions{e}, Tenants: e.Tenants,
 		Keys: e.Keys, Watch: e.Watches.Watch, StoredSizes: e.Cluster.StoredSizes, Now: e.Cluster.Clock.Wall,
 		StampTime: e.StampTime, Follow: e.HotKeys.Follow, Group: e.Cluster.Group,
 		Conflict: e.HotKeys.Conflict, Hot: e.HotKeys.Hot, Topology: e.KnownTopology,
@@ -28,10 +28,17 @@ func Gate(e *engine.Coordinator) *entry.Engine {
 	}
 }
 
-// transactions sends the gate's updates of one key through the engine's door for writes.
-type transactions struct {
-	entry.Transactions
-	engine *engine.Coordinator
+// transactions implements entry.Transactions with the engine's door for each kind of request.
+type transactions struct{ engine *engine.Coordinator }
+
+func (t transactions) StartRead(ctx context.Context, m coord.Meter, req coord.ReadRequest, w coord.Waiter) {
+	t.engine.Locks.StartRead(ctx, m, req, w)
+}
+
+func (t transactions) Transact(
+	ctx context.Context, m coord.Meter, req coord.TransactionRequest,
+) (coord.TransactionResult, error) {
+	return t.engine.Transactions.Transact(ctx, m, req)
 }
 
 func (t transactions) StartUpdate(
@@ -46,7 +53,7 @@ func Admin(e *engine.Coordinator, gate *entry.Engine) *admin.Engine {
 	return &admin.Engine{
 		Tenants: e.Tenants, Members: e.Members, Migrations: e.Members,
 		Cluster: e.Cluster, Status: e, Backups: e.Backups, Indexes: e.Indexes, EnforceUnique: e.Unique.Enforce,
-		Reads: e.Transactions, StartUpdate: gate.Transactions.StartUpdate, Transact: gate.Transactions.Transact,
+		Reads: e.Locks, StartUpdate: gate.Transactions.StartUpdate, Transact: gate.Transactions.Transact,
 		Explain: e.KV.Explain, Repair: e.Repairs.Repair, Compact: e.Erasure.Compact,
 		SwitchIdempotency: e.Idempotency.Switch, Revocations: e.Cluster.Revocations(),
 	}

@@ -625,7 +625,7 @@ func TestBackup_TypesAndDatabasesSurvive(t *testing.T) {
 		_, err = backup.Restore(ctx, e, "copy")
 		c.Must(err)
 		for key, kind := range want {
-			found, err := e.Transactions.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: "copy", Key: key})
+			found, err := e.Locks.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: "copy", Key: key})
 			c.Must(err)
 			expect(c, "restored type", found.Type, kind)
 		}

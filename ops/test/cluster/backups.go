@@ -254,7 +254,7 @@ func (c *Cluster) checkValues(tenant string, b *Backup) {
 	keys = slices.AppendSeq(keys, maps.Keys(want))
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		got, err := c.Engine().Transactions.Read(c.ctx, coord.Free{}, coord.ReadRequest{Tenant: tenant, Key: key})
+		got, err := c.Engine().Locks.Read(c.ctx, coord.Free{}, coord.ReadRequest{Tenant: tenant, Key: key})
 		if !errors.Is(err, coord.ErrKeyNotFound) {
 			c.Must(err)
 		}

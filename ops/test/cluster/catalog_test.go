@@ -33,7 +33,7 @@ func putInto(c *cluster.Cluster, tenant, value string) {
 }
 
 func getFrom(c *cluster.Cluster, tenant string) string {
-	found, err := c.Engine().Transactions.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: tenant, Key: "k"})
+	found, err := c.Engine().Locks.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: tenant, Key: "k"})
 	if err != nil {
 		return err.Error()
 	}
@@ -255,7 +255,7 @@ var unrecordedKeyspaceIsKept = scenario{cluster.Config{}, func(c *cluster.Cluste
 	}
 	createTenant(c, "shop", 3)
 	for _, key := range keys {
-		_, err := c.Engine().Transactions.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: "shop", Key: key})
+		_, err := c.Engine().Locks.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: "shop", Key: key})
 		c.Must(err)
 	}
 }}
@@ -462,7 +462,7 @@ var minorityProvesNothing = scenario{cluster.Config{}, func(c *cluster.Cluster) 
 	c.Coordinators[1].Route(n3).Set(cluster.Up)
 	_, err := c.Engine().Tenants.Tenant(c.Context(), "unknown")
 	expectError(c, "look up a tenant", err, coord.ErrNoQuorum)
-	_, err = c.Engine().Transactions.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: "unknown", Key: "k"})
+	_, err = c.Engine().Locks.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: "unknown", Key: "k"})
 	expectError(c, "read", err, coord.ErrNoQuorum)
 	expectError(c, "start", c.Coordinators[1].RestartInOutage(c.Nodes()...), coord.ErrMetadataUnavailable)
 }}

@@ -70,7 +70,7 @@ func timedRequests(c *cluster.Cluster) map[string]func() error {
 	set := coord.Mutation{Kind: coord.MutationSet, Value: []byte("v")}
 	return map[string]func() error{
 		"a read": func() error {
-			_, err := e.Transactions.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "lock"})
+			_, err := e.Locks.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "lock"})
 			return err
 		},
 		"a write with a TTL": func() error {

@@ -86,7 +86,7 @@ var freezeStopsCutOffCoordinator = scenario{cluster.Config{Nodes: 5}, func(c *cl
 
 	setFrozen(c, true)
 	expectRefusals(c, writeEachWay(c, co.Engine(), "k", ""), coord.ErrNoQuorum, coord.NotApplied)
-	_, err := co.Engine().Transactions.Read(c.Context(), coord.Free{},
+	_, err := co.Engine().Locks.Read(c.Context(), coord.Free{},
 		coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 	expectError(c, "a read", err, coord.ErrNoQuorum)
 	_, err = co.Engine().Transactions.Transact(c.Context(), coord.Free{},

@@ -192,7 +192,7 @@ func TestEngine_ALostStoreDeniesNoTenant(t *testing.T) {
 		ctx := c.Context()
 		e := c.Engine()
 		time.Sleep(time.Second) // The catalog is compared while no node is registered.
-		_, err := e.Transactions.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+		_, err := e.Locks.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		expectError(c, "read without nodes", err, coord.ErrNoQuorum)
 		_, err = e.Backups.BeginBackup(ctx, coord.BackupRequest{})
 		expectError(c, "backup without nodes", err, coord.ErrNoQuorum)
@@ -200,11 +200,11 @@ func TestEngine_ALostStoreDeniesNoTenant(t *testing.T) {
 			_, err := e.Members.RegisterNode(ctx, n.Registration())
 			c.Must(err)
 		}
-		_, err = e.Transactions.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+		_, err = e.Locks.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		expect(c, fmt.Sprintf("the first read (%v) names the way out", err),
 			strings.Contains(fmt.Sprint(err), "coordinator recover"), true)
 		c.Until("the loss is known", func() bool { return e.Status(ctx).MetadataLost })
-		_, err = e.Transactions.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
+		_, err = e.Locks.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		expectError(c, "read", err, coord.ErrDiverged)
 		_, err = e.Tenants.Tenant(ctx, cluster.Tenant)
 		expectError(c, "get the tenant", err, coord.ErrDiverged)

@@ -37,7 +37,7 @@ func expectEmptyListing(c *cluster.Cluster, after *coord.Cursor) {
 	for more := true; more; more = after != nil {
 		e := c.Engine()
 		req := coord.KeysRequest{Tenant: cluster.Tenant, Prefix: "k", After: after, Limit: 100}
-		page, err := e.KV.Keys(c.Context(), coord.Free{}, req, e.Transactions)
+		page, err := e.KV.Keys(c.Context(), coord.Free{}, req, e.Locks)
 		c.Must(err)
 		expect(c, "listed keys", len(page.Keys), 0)
 		after = page.Next

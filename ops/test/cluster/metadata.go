@@ -185,7 +185,7 @@ func Tenants() Workload {
 		})
 		return func() {
 			for _, id := range written {
-				_, err := c.Engine().Transactions.Read(c.ctx, coord.Free{}, coord.ReadRequest{Tenant: id, Key: "k"})
+				_, err := c.Engine().Locks.Read(c.ctx, coord.Free{}, coord.ReadRequest{Tenant: id, Key: "k"})
 				if err != nil {
 					c.Errorf("the key of tenant %s: %v", id, err)
 				}

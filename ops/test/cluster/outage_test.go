@@ -131,11 +131,11 @@ func TestCluster_WaitForNewerRingIsBounded(t *testing.T) {
 		outdated := c.Coordinators[1]
 		request := coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
 		c.Put("k", "v")
-		_, err := outdated.Engine().Transactions.Read(c.Context(), coord.Free{}, request) // caches the tenant
+		_, err := outdated.Engine().Locks.Read(c.Context(), coord.Free{}, request) // caches the tenant
 		c.Must(err)
 		outdated.Metadata.Set(cluster.Silent)
 		c.Await(c.Add(c.NewNode()))
-		_, err = outdated.Engine().Transactions.Read(c.Context(), coord.Free{}, request)
+		_, err = outdated.Engine().Locks.Read(c.Context(), coord.Free{}, request)
 		c.Logf("read with the old ring: %v", err)
 		c.Until("no operation is in flight", func() bool { return outdated.Engine().Status(c.Context()).InFlight == 0 })
 	}}.run(t)
@@ -158,7 +158,7 @@ func forEachKey(send func(context.Context, *engine.Coordinator, string) error) r
 }
 
 func sendRead(ctx context.Context, e *engine.Coordinator, key string) error {
-	_, err := e.Transactions.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+	_, err := e.Locks.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
 	return err
 }
 

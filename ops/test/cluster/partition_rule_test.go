@@ -150,7 +150,7 @@ func TestCatalog_RuleOfUnrecordedKeysIsKept(t *testing.T) {
 		}
 		c.Must(createWithRule(c, "shop", ring.ByTag))
 		for _, key := range keys {
-			_, err := c.Engine().Transactions.Read(c.Context(), coord.Free{},
+			_, err := c.Engine().Locks.Read(c.Context(), coord.Free{},
 				coord.ReadRequest{Tenant: "shop", Key: key})
 			c.Must(err)
 		}

@@ -139,7 +139,7 @@ func (b *bankRestores) check() {
 
 	for n := range last + 1 {
 		for account := range savedAccounts {
-			found, err := c.Engine().Transactions.Read(guard.With(c.Context(), guard.Open{}), coord.Free{},
+			found, err := c.Engine().Locks.Read(guard.With(c.Context(), guard.Open{}), coord.Free{},
 				coord.ReadRequest{Tenant: copyOfBank(n), Key: strconv.Itoa(account)})
 			balance, _ := strconv.Atoi(string(found.Value))
 			least := savedBalance + b.deposited[n][account]

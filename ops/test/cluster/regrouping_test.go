@@ -170,7 +170,7 @@ func TestCatalog_MetadataGoesBackAcrossARegrouping(t *testing.T) {
 			})
 			for _, key := range keys {
 				request := coord.ReadRequest{Tenant: cluster.Tenant, Key: key}
-				found, err := c.Engine().Transactions.Read(c.Context(), coord.Free{}, request)
+				found, err := c.Engine().Locks.Read(c.Context(), coord.Free{}, request)
 				if err == nil {
 					expect(c, "value of "+key+" without a majority", string(found.Value), "v")
 				} else {

@@ -94,7 +94,7 @@ func explain(c *cluster.Cluster, key string) coord.Explanation {
 }
 
 func readKey(c *cluster.Cluster, key string) (coord.ReadResult, error) {
-	return c.Engine().Transactions.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
+	return c.Engine().Locks.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: key})
 }
 
 // missWrites writes keys while a node is cut off, and leaves it cut off.

@@ -140,7 +140,7 @@ func (s *seat) sweepByQuery() (released bool, a attempt) {
 			}
 			time.Sleep(time.Millisecond)
 		}
-		_, err := e.Transactions.Read(ctx, coord.Free{},
+		_, err := e.Locks.Read(ctx, coord.Free{},
 			coord.ReadRequest{Tenant: Tenant, Key: s.paid, Level: coord.Quorum})
 		released = errors.Is(err, coord.ErrKeyNotFound)
 		if released {

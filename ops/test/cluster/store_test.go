@@ -43,7 +43,7 @@ var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFac
 	c.Put("k", "old")
 	outdated := c.Coordinators[1]
 	request := coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"}
-	_, err := outdated.Engine().Transactions.Read(c.Context(), coord.Free{}, request) // caches the tenant
+	_, err := outdated.Engine().Locks.Read(c.Context(), coord.Free{}, request) // caches the tenant
 	c.Must(err)
 	outdated.Metadata.Set(cluster.Rejected)
 	c.Await(c.Add(c.NewNode()))
@@ -52,7 +52,7 @@ var formerOwnerRejectsOldRing = scenario{cluster.Config{Nodes: 1, ReplicationFac
 		Tenant: cluster.Tenant, Key: "k", Value: []byte("new"),
 	})
 	c.Must(err)
-	found, err := outdated.Engine().Transactions.Read(c.Context(), coord.Free{}, request)
+	found, err := outdated.Engine().Locks.Read(c.Context(), coord.Free{}, request)
 	c.Must(err)
 	expect(c, "value", string(found.Value), "new")
 }}

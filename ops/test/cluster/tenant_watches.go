@@ -164,7 +164,7 @@ func (c *Cluster) contentsOf(req *coord.WatchTenantsRequest) (map[string]map[str
 		err = errors.Join(err, listErr)
 		contents[t.ID] = map[string]string{}
 		for _, key := range keys {
-			found, readErr := e.Transactions.Read(c.ctx, coord.Free{}, coord.ReadRequest{Tenant: t.ID, Key: key})
+			found, readErr := e.Locks.Read(c.ctx, coord.Free{}, coord.ReadRequest{Tenant: t.ID, Key: key})
 			err = errors.Join(err, readErr)
 			contents[t.ID][key] = string(found.Value)
 		}

@@ -231,7 +231,7 @@ func (c *Cluster) update(key, id string, f func(found string) (coord.Mutation, s
 
 // read returns the value of a key, which is empty if the key does not exist.
 func read(ctx context.Context, e *engine.Coordinator, key string) (string, error) {
-	result, err := e.Transactions.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: Tenant, Key: key})
+	result, err := e.Locks.Read(ctx, coord.Free{}, coord.ReadRequest{Tenant: Tenant, Key: key})
 	if errors.Is(err, coord.ErrKeyNotFound) {
 		return "", nil
 	}

@@ -145,7 +145,7 @@ var featureScenarios = []scenario{
 	}},
 	{"an explanation shows a lock and its record", nil, func(w *world) {
 		describe := func(key string) string {
-			lock, err := w.b.Engine().Transactions.LockOf(w.Context(), cluster.Tenant, key)
+			lock, err := w.b.Engine().Locks.LockOf(w.Context(), cluster.Tenant, key)
 			w.Must(err)
 			if lock == nil {
 				return "none"

@@ -168,10 +168,10 @@ func hotKeysBesideStalledDisk(t *testing.T, p path) {
 			ends := time.Now().Add(time.Second)
 			var all sync.WaitGroup
 			for i, coordinator := range c.Coordinators {
-				e := coordinator.Engine().Transactions
+				e := coordinator.Engine()
 				all.Go(func() {
 					for ; time.Now().Before(ends); done[i]++ {
-						_, err := e.Transact(c.Context(), coord.Free{}, cluster.Transfer(keys[0], keys[1], 1))
+						_, err := e.Transactions.Transact(c.Context(), coord.Free{}, cluster.Transfer(keys[0], keys[1], 1))
 						if err != nil {
 							c.Errorf("transfer: %v", err)
 						}
@@ -179,7 +179,7 @@ func hotKeysBesideStalledDisk(t *testing.T, p path) {
 				})
 				all.Go(func() {
 					for n := 0; time.Now().Before(ends); n++ {
-						_, _ = e.Read(c.Context(), coord.Free{},
+						_, _ = e.Locks.Read(c.Context(), coord.Free{},
 							coord.ReadRequest{Tenant: cluster.Tenant, Key: fmt.Sprint(n)})
 					}
 				})

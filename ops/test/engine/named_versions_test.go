@@ -30,7 +30,7 @@ func TestWrite_LocksReportTheStoredVersionUntilTheUpgradeIsFinished(t *testing.T
 		reported := map[coord.ChangeID]bool{<-versions: true, <-versions: true}
 		for _, key := range []string{"x", "y"} {
 			read := coord.ReadRequest{Tenant: cluster.Tenant, Key: key}
-			found, err := c.Engine().Transactions.Read(c.Context(), coord.Free{}, read)
+			found, err := c.Engine().Locks.Read(c.Context(), coord.Free{}, read)
 			if err != nil || !reported[found.Change] {
 				c.Errorf("%s has the version %v and the error %v, want one of %v", key, found.Change, err, reported)
 			}

@@ -47,7 +47,7 @@ var queueScenarios = []scenario{
 		unknown := transfer()
 		unknown.Tenant = "unknown"
 		release := block(w)
-		manager := w.a.Engine().Transactions
+		manager := w.a.Engine().Locks
 		replies := w.a.submit(w.Context(), transfer(), transfer(), within(time.Millisecond, transfer()),
 			unknown, unknown)
 		drained := start(w, func() error { return manager.Drain(w.Context()) })

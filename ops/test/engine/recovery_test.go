@@ -101,7 +101,7 @@ var recoveryScenarios = []scenario{
 		time.Sleep(moment)
 		expect(w, "x is locked", w.locked("x"), false)
 		w.dieBeforeCommit(transfer())
-		lock, err := w.b.Engine().Transactions.LockOf(w.Context(), cluster.Tenant, "x")
+		lock, err := w.b.Engine().Locks.LockOf(w.Context(), cluster.Tenant, "x")
 		w.Must(err)
 		expect(w, "the next record", lock.Record, "c1/0")
 	}},

@@ -45,7 +45,7 @@ type regionalRequest struct {
 
 func read(level coord.Level) func(regionalRequest) error {
 	return func(r regionalRequest) error {
-		_, err := r.engine.Transactions.Read(r.ctx, coord.Free{},
+		_, err := r.engine.Locks.Read(r.ctx, coord.Free{},
 			coord.ReadRequest{Tenant: cluster.Tenant, Key: r.key, Level: level})
 		return err
 	}

@@ -104,7 +104,7 @@ func TestUnique_SlowDisksCostASignUpOneSetOfLocks(t *testing.T) {
 func TestProtocol_SlowDisksRepeatNoRoundOfAnUpdate(t *testing.T) {
 	withSlowDisks(t, inOneRound, func(c *cluster.Cluster) {
 		const updates = 5
-		transactions := c.Engine().Transactions
+		transactions := c.Engine().Locks
 		prepares := cluster.CountPrepares(c.Nodes()...)
 		for range updates {
 			for range 50 { // Reads need no commit, and so make the replicas look fast.
@@ -128,7 +128,7 @@ func TestTxn_SlowDisksMakeNoWriterLookDead(t *testing.T) {
 }
 
 func readBesideTransfers(c *cluster.Cluster) {
-	reader := c.Coordinators[1].Engine().Transactions
+	reader := c.Coordinators[1].Engine().Locks
 	c.Client(moment, func() {
 		_, _ = reader.Read(c.Context(), coord.Free{}, coord.ReadRequest{Tenant: cluster.Tenant, Key: "x"})
 	})
@@ -180,7 +180,7 @@ func writeOnSlowDisks(c *cluster.Cluster, fault func(*cluster.Node)) {
 	c.Fill("warm-up", 2, "v")
 	var writes, contended atomic.Int64
 	for i := range 10 {
-		transactions := c.Coordinators[i%len(c.Coordinators)].Engine().Transactions
+		transactions := c.Coordinators[i%len(c.Coordinators)].Engine().Locks
 		c.Client(2*slowSync, func() {
 			_, err := transactions.Update(c.Context(), coord.Free{}, stampedAppend(fmt.Sprint("k", i)))
 			writes.Add(1)
@@ -256,7 +256,7 @@ func TestPromises_ReadOnAFailingDiskRecoversNoFinishedRound(t *testing.T) {
 		c.Put("read", "v")
 		time.Sleep(moment)
 		c.Node("n1").SlowDisk(failingSync)
-		transactions := c.Engine().Transactions
+		transactions := c.Engine().Locks
 		req := cluster.Transaction([]string{"read"}, []string{"written"},
 			func(cluster.Values) cluster.Values { return cluster.Values{"written": "v"} })
 		_, err := transactions.Transact(c.Context(), coord.Free{}, req)
@@ -301,7 +301,7 @@ func TestKV_RoundsStopAskingDisksThatStallMeanwhile(t *testing.T) {
 		c.Node("n3").Intercept(heldByRival{c.Node("n3").Store(), time.Now().Add(time.Second)})
 		c.Put("other", "v") // The disks are busy from now on.
 
-		transactions := c.Engine().Transactions
+		transactions := c.Engine().Locks
 		var updates sync.WaitGroup
 		for _, key := range keys {
 			updates.Go(func() {

@@ -207,7 +207,7 @@ func start[T any](w *world, f func() T) (await func() T) {
 func (s *side) read(key string, level coord.Level, timeout time.Duration) (coord.ReadResult, error) {
 	ctx, cancel := context.WithTimeout(s.w.Context(), timeout)
 	defer cancel()
-	return s.Engine().Transactions.Read(ctx, coord.Free{},
+	return s.Engine().Locks.Read(ctx, coord.Free{},
 		coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level})
 }
 

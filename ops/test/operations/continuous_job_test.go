@@ -75,7 +75,7 @@ func (s *jobSite) expectBackup(log lines, level string) {
 }
 
 func (s *jobSite) expectValue(tenant, key, want string) {
-	got, err := s.Engine().Transactions.Read(s.Context(), coord.Free{}, coord.ReadRequest{Tenant: tenant, Key: key})
+	got, err := s.Engine().Locks.Read(s.Context(), coord.Free{}, coord.ReadRequest{Tenant: tenant, Key: key})
 	if err != nil || string(got.Value) != want {
 		s.Fatalf("%s of %s is %q, want %q: %v", key, tenant, got.Value, want, err)
 	}

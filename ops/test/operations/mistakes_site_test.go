@@ -89,7 +89,7 @@ func (s deployment) wantChanges(co *cluster.Coordinator, tenant string) {
 }
 
 func (s deployment) wantOrder(co *cluster.Coordinator) {
-	found, err := co.Engine().Transactions.Read(s.Context(), coord.Free{},
+	found, err := co.Engine().Locks.Read(s.Context(), coord.Free{},
 		coord.ReadRequest{Tenant: cluster.Tenant, Key: "order"})
 	if err != nil || string(found.Value) != "paid" {
 		s.Errorf("%s reads %q: %v", co.ID, found.Value, err)

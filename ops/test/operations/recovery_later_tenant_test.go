@@ -28,7 +28,7 @@ func runWithoutTokens(t *testing.T, test func(guarded)) {
 func (g guarded) handOverVisibly() {
 	g.handOver()
 	g.Until("the coordinator knows the new tenant", func() bool {
-		found, _ := g.co.Engine().Transactions.Read(g.Context(), coord.Free{},
+		found, _ := g.co.Engine().Locks.Read(g.Context(), coord.Free{},
 			coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		return string(found.Value) == "new"
 	})

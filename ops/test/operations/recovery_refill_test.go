@@ -109,7 +109,7 @@ func fenced(co *cluster.Coordinator) error { return co.Engine().Counters().Catal
 func (w world) wantServes(co *cluster.Coordinator, tenant string) {
 	_, err := co.Engine().KV.Write(w.Context(), coord.Free{},
 		coord.WriteRequest{Tenant: tenant, Key: co.ID, Value: []byte("v")})
-	found, failure := co.Engine().Transactions.Read(w.Context(), coord.Free{},
+	found, failure := co.Engine().Locks.Read(w.Context(), coord.Free{},
 		coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 	if err != nil || failure != nil || string(found.Value) != "v" {
 		w.Fatalf("%s: write to %s: %v; read: %q, %v", co.ID, tenant, err, found.Value, failure)

@@ -236,7 +236,7 @@ func TestGuard_RevokedAdministratorDoesNotReachALaterTenant(t *testing.T) {
 		var err error
 		console := entry.OperatorRequest{Name: "console", Role: auth.AdminRole, Token: token, Source: source{}}
 		failure := g.gate.ServeOperator(g.Context(), console, func(ctx context.Context) {
-			_, err = g.co.Engine().Transactions.Read(ctx, coord.Free{},
+			_, err = g.co.Engine().Locks.Read(ctx, coord.Free{},
 				coord.ReadRequest{Tenant: cluster.Tenant, Key: "k"})
 		})
 		if failure != nil || !errors.Is(err, auth.ErrRevoked) {

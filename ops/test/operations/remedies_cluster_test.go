@@ -424,7 +424,7 @@ var clusterStories = []story[*site]{
 		}
 		s.reads(degraded, "shop")
 		s.obeys("tenant create")
-		_, err := s.Engine().Transactions.Read(s.Context(), coord.Free{}, coord.ReadRequest{Tenant: "shop", Key: "k"})
+		_, err := s.Engine().Locks.Read(s.Context(), coord.Free{}, coord.ReadRequest{Tenant: "shop", Key: "k"})
 		s.Must(err)
 	}},
 	{verdict.RenameTenant, "the tenant * gets another id", func(s *site) {

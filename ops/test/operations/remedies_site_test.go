@@ -124,7 +124,7 @@ func (s *site) restart(meanwhile func()) {
 func (s *site) expectValues(level coord.Level) {
 	for key, want := range s.values {
 		request := coord.ReadRequest{Tenant: cluster.Tenant, Key: key, Level: level}
-		got, err := s.Engine().Transactions.Read(s.Context(), coord.Free{}, request)
+		got, err := s.Engine().Locks.Read(s.Context(), coord.Free{}, request)
 		if err != nil || string(got.Value) != want {
 			s.Fatalf("%s at level %s has %d bytes of another value: %v", key, level, len(got.Value), err)
 		}

@@ -243,7 +243,7 @@ func (s *deploySite) undoAndCompare(from, to time.Time, repeated bool) map[undo.
 	s.expect("tenants without a log", report.Unlogged, "["+cluster.Tenant+"]")
 
 	for name, k := range s.model {
-		found, err := s.Engine().Transactions.Read(s.Context(), coord.Free{},
+		found, err := s.Engine().Locks.Read(s.Context(), coord.Free{},
 			coord.ReadRequest{Tenant: name[0], Key: name[1]})
 		if !errors.Is(err, coord.ErrKeyNotFound) {
 			s.Must(err)

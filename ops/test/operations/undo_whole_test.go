@@ -55,7 +55,7 @@ func (s *chainSite) fillBeyondATransaction(value string) {
 }
 
 func (s *chainSite) expectStored(key, want string) {
-	found, err := s.Engine().Transactions.Read(s.Context(), coord.Free{}, coord.ReadRequest{Tenant: "shop", Key: key})
+	found, err := s.Engine().Locks.Read(s.Context(), coord.Free{}, coord.ReadRequest{Tenant: "shop", Key: key})
 	if !errors.Is(err, coord.ErrKeyNotFound) {
 		s.Must(err)
 	}

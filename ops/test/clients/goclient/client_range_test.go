@@ -135,9 +135,9 @@ func TestDeleteRangeWithALimitIsOneTransaction(t *testing.T) {
 			for i := range 5 {
 				e.put(t, fmt.Sprint("k", i), "v")
 			}
-			before := e.Transactions.Stats().Committed
+			before := e.Locks.Stats().Committed
 			n := must.Value(c.DeleteRange(t.Context(), client.Range{Prefix: "k", Reverse: reverse, Limit: 4}))(t)
-			if commits := e.Transactions.Stats().Committed - before; n != 4 || commits != 1 {
+			if commits := e.Locks.Stats().Committed - before; n != 4 || commits != 1 {
 				t.Errorf("%d transactions have deleted %d keys, want one for all 4", commits, n)
 			}
 			for key := range c.Keys(t.Context(), "k") {

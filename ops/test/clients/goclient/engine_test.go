@@ -112,7 +112,7 @@ func (e *engine) Read(ctx context.Context, meter coord.Meter, r coord.ReadReques
 		return coord.ReadResult{}, err
 	}
 	r.Tenant = e.tenant
-	return e.Coordinator.Transactions.Read(ctx, meter, r)
+	return e.Coordinator.Locks.Read(ctx, meter, r)
 }
 
 func (e *engine) Update(ctx context.Context, meter coord.Meter, r coord.UpdateRequest) (coord.UpdateResult, error) {

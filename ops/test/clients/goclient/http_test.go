@@ -100,7 +100,7 @@ func (s *httpServer) sendRaw(line, body string, headers []string, breakOff bool)
 // value returns the value of a key, or "absent".
 func (s *httpServer) value(key string) string {
 	s.t.Helper()
-	found, err := coordinators[0].Transactions.Read(s.t.Context(), coord.Free{},
+	found, err := coordinators[0].Locks.Read(s.t.Context(), coord.Free{},
 		coord.ReadRequest{Tenant: s.tenant, Key: key})
 	if errors.Is(err, coord.ErrKeyNotFound) {
 		return "absent"

@@ -212,7 +212,7 @@ func TestChangeWhereOfThirtyWorkersSharesItsCommits(t *testing.T) {
 		r := &pb.ChangeWhereRequest{Patch: take, OrderBy: []string{"due"}, Limit: new(int32(1))}
 		q.work(r, workers, calls)
 
-		stats := q.cluster.Engine().Transactions.Stats()
+		stats := q.cluster.Engine().Locks.Stats()
 		if jobs := uint64(workers * calls); stats.Commits > jobs/2 || stats.NotApplied > jobs/4 {
 			t.Errorf("%d jobs have taken %d commits, and %d failed attempts", jobs, stats.Commits, stats.NotApplied)
 		}

@@ -145,7 +145,7 @@ func (c *customer) billSoFar() (b bill) {
 	cost := c.scale.total()
 	b.allocated = cost.allocated
 	b.stored = cost.kept
-	b.attempts = int64(c.scale.Engine().Transactions.Stats().Attempts)
+	b.attempts = int64(c.scale.Engine().Locks.Stats().Attempts)
 	b.bytes = cost.charged
 	b.operations = c.scale.gate.Limiter().ChargedOperations(cluster.Tenant)
 	for _, n := range c.scale.Nodes() {

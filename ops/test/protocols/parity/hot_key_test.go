@@ -53,7 +53,7 @@ func TestRedisTransactionsOnAHotKeyShareCommits(t *testing.T) {
 				}
 				all.Wait()
 				first.expect(fmt.Sprint("GET hot -> ", clients*each))
-				stats := cl.Engine().Transactions.Stats()
+				stats := cl.Engine().Locks.Stats()
 				if most := uint64(clients * each / 10); stats.Commits > most {
 					t.Errorf("%+v, want at most %d commits", stats, most)
 				}

@@ -76,7 +76,7 @@ func TestNewTenantIsRefusedOrReachableUnderItsID(t *testing.T) {
 			reason := create(id)
 			path := "/v1/tenants/" + url.PathEscape(id)
 			api.do("PUT", path+"/keys/id", "of "+id)
-			found, err := c.Engine().Transactions.Read(t.Context(), coord.Free{},
+			found, err := c.Engine().Locks.Read(t.Context(), coord.Free{},
 				coord.ReadRequest{Tenant: id, Key: "id"})
 			if reason != "" || err != nil || string(found.Value) != "of "+id {
 				t.Errorf("the tenant %q: creation %q, value %q, %v", id, reason, found.Value, err)
