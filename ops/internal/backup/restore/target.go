@@ -184,7 +184,7 @@ func (r *job) checkOneMoment(t *target) error {
 		return errTwoMoments(t, "is the one that was backed up")
 	case had.GetRestoring() != "":
 	case !r.isKnownTo(t) && r.mayHaveForgotten(t):
-		return errTwoMoments(t, "has had an earlier backup, and has served for over a day")
+		return errTwoMoments(t, "is open, and got an earlier backup over a day ago")
 	case !r.isKnownTo(t):
 	case had.GetRestored() == r.mark(), had.GetRestored() == r.last().Contents.ID:
 		t.complete = true
