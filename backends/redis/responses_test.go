@@ -2,6 +2,8 @@ package redis
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -56,5 +58,30 @@ func TestResponsesSpreadOverACluster(t *testing.T) {
 		if string(values[i]) != name {
 			t.Errorf("%s has the value %q", name, values[i])
 		}
+	}
+}
+
+func TestResponsesFollowAFailover(t *testing.T) {
+	t.Parallel()
+	primary := redistest.Start(t, redistest.Options{})
+	replica := redistest.Start(t, redistest.Options{ReplicaOf: primary})
+	sentinel := redistest.StartSentinel(t, "responses", primary)
+	store, err := OpenResponses(Options{Addresses: []string{sentinel.Addr()}, MasterName: "responses"})
+	must.Succeed(t, err)
+	defer store.Close()
+
+	stores := func(name string) bool {
+		return store.Put(t.Context(), []coord.ResponseEntry{{Name: name, Value: []byte("2")}}) == nil
+	}
+	must.Eventually(t, "the first primary stores an entry", func() bool { return stores("before") })
+	must.Eventually(t, "Sentinel knows a replica to promote", func() bool {
+		replicas, _ := sentinel.Do(t.Context(), "sentinel", "replicas", "responses")
+		return strings.Contains(fmt.Sprint(replicas), "master-link-status:ok")
+	})
+	must.Succeed(t, primary.Kill())
+
+	must.Eventually(t, "the next primary stores an entry", func() bool { return stores("after") })
+	if value, err := replica.Do(t.Context(), "get", store.opts.KeyPrefix+"after"); value != "2" {
+		t.Errorf("the new primary has %v, and the error %v", value, err)
 	}
 }

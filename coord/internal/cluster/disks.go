@@ -224,6 +224,17 @@ func (v *View) RecordGenerations(t *coord.Topology) (coord.TopologyStep, error) 
 	return coord.TopologyStep{Next: next}, nil
 }
 
+// StartedSince reports whether a node is known to have started after a time. Only then can it have gone back to a state
+// from before that time, which not even the generations reveal if the metadata store has gone back too.
+func (v *View) StartedSince(t time.Time) bool {
+	for _, p := range v.Peers {
+		if int64(p.NodeClock().Incarnation) > t.UnixMilli() {
+			return true
+		}
+	}
+	return false
+}
+
 // Intact checks the disks of all nodes now. The returned function reports whether a node has responded, does not run
 // on an outdated copy of its disk, and has not restarted since. Peer.Unavailable cannot replace Intact, because
 // Unavailable returns nil for a disk that was not checked yet.

@@ -2,7 +2,6 @@ package response
 
 import (
 	"context"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -14,11 +13,13 @@ import (
 const (
 	// lookupPatience is how long a request waits for an entry that the storage nodes could replace.
 	lookupPatience = 50 * time.Millisecond
+	// neededPatience is how long it waits for one that they could not. That includes the opening of Badger.
+	neededPatience = 5 * time.Second
 	// patience limits all other calls.
 	patience = time.Second
 	// linger is how long an entry that no request waits for may wait for others.
 	linger = 2 * time.Millisecond
-	// pingPause is the time between two pings of a store that is down.
+	// pingPause is the time between two pings of a store that is down or slow.
 	pingPause = 250 * time.Millisecond
 )
 
@@ -37,17 +38,15 @@ type Cache struct {
 
 	finds, gets, keeps, puts lane // Each method has its own lane.
 
-	doubted atomic.Bool   // doubted is set from a failed lookup until a ping succeeds.
-	down    atomic.Bool   // down is set if the last ping has failed.
+	doubted atomic.Bool   // doubted is set from a failed lookup until a ping succeeds quickly.
 	wake    chan struct{} // wake makes Run ping the store.
-	opened  chan struct{} // opened is closed once the first ping has ended.
 }
 
 // New returns a Cache. It uses a store that has failed again only while Run is running.
 func New(options Options) *Cache {
-	c := &Cache{options: options, wake: make(chan struct{}, 1), opened: make(chan struct{})}
+	c := &Cache{options: options, wake: make(chan struct{}, 1)}
 	c.finds = lane{exec: c.read, patience: lookupPatience, failed: c.doubt}
-	c.gets = lane{exec: c.read, patience: patience, failed: c.doubt}
+	c.gets = lane{exec: c.read, patience: neededPatience, failed: c.doubt}
 	c.keeps = lane{exec: c.write, patience: patience, failed: c.reportWrite, linger: linger}
 	c.puts = lane{exec: c.write, patience: patience, failed: c.reportWrite}
 	return c
@@ -80,19 +79,6 @@ func (c *Cache) Keep(name string, record *coord.IdempotencyRecord) {
 func (c *Cache) Put(ctx context.Context, name string, record *coord.IdempotencyRecord) {
 	_, _ = await(ctx, &c.puts, encode(name, record)) // The lane reports a failure, which must not fail the write.
 }
-
-// AwaitOpening returns nil once the first ping has ended, with any result.
-func (c *Cache) AwaitOpening(ctx context.Context) error {
-	select {
-	case <-c.opened:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("%w: the store is being opened", coord.ErrIdempotencyUnavailable)
-	}
-}
-
-// Down reports whether the last ping has failed.
-func (c *Cache) Down() bool { return c.down.Load() }
 
 // usualEntryBytes is enough for the entry of a put to a key that three coordinators have written.
 const usualEntryBytes = 160
@@ -156,20 +142,21 @@ func (c *Cache) doubt(error) {
 	}
 }
 
-// Run pings the store at first, which opens it, and from each failed lookup until it responds again.
+// Run pings the store at first, which opens it, and from each failed lookup until it responds quickly again.
 func (c *Cache) Run(ctx context.Context) {
-	c.ping(ctx)
-	close(c.opened)
-	for {
-		if c.Down() {
+	var failure error
+	for ctx.Err() == nil {
+		previous := failure
+		failure = c.ping(ctx)
+		if previous == nil {
+			c.options.Report(ctx, "reach the idempotency store", failure)
+		}
+
+		if c.doubted.Load() {
 			backoff.Sleep(ctx, pingPause)
 		} else {
 			c.awaitDoubt(ctx)
 		}
-		if ctx.Err() != nil {
-			return
-		}
-		c.ping(ctx)
 	}
 }
 
@@ -180,18 +167,18 @@ func (c *Cache) awaitDoubt(ctx context.Context) {
 	}
 }
 
-// ping decides whether the store is used.
-func (c *Cache) ping(ctx context.Context) {
+// ping decides whether the store is used. One that is too slow for a lookup would only delay every write.
+func (c *Cache) ping(ctx context.Context) error {
 	c.options.Acquire()
-	limited, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	err := c.options.Store.Ping(limited)
+	began := time.Now()
+	err := c.options.Store.Ping(ctx)
 
-	wasDown := c.down.Swap(err != nil)
-	c.doubted.Store(err != nil)
-	if !wasDown {
-		c.options.Report(ctx, "reach the idempotency store", err)
+	if err != nil || time.Since(began) < lookupPatience {
+		c.doubted.Store(err != nil)
 	}
+	return err
 }
 
 // Close waits for the entries that are on their way. It leaves the store open.

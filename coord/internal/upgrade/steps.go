@@ -49,7 +49,7 @@ func (s Stores) steps() []step {
 }
 
 // convert takes next through the steps after a version.
-func (s Stores) convert(ctx context.Context, from coord.ClusterVersion, next *coord.Topology) error {
+func (s Stores) convert(ctx context.Context, from coord.ClusterVersion, next *coord.Topology, now time.Time) error {
 	for _, step := range s.steps() {
 		if step.to <= from || step.to > next.ClusterVersion() || step.convert == nil {
 			continue
@@ -60,7 +60,9 @@ func (s Stores) convert(ctx context.Context, from coord.ClusterVersion, next *co
 	}
 
 	names := &next.Idempotency
-	hasCopies := from >= coord.ClusterVersion8 && names.Previous.ID != coord.FormerStore
+	// The nodes have got copies only since the cluster has left version 7, which is before its first named version.
+	copiedFor := now.Sub(time.UnixMilli(int64(next.NamedFrom)))
+	hasCopies := copiedFor >= s.Overlap && names.Previous.ID != coord.FormerStore
 	names.Uncopied = next.NodesDecide() && names.Previous.ID != "" && !hasCopies
 	return nil
 }

@@ -76,7 +76,7 @@ func Finish(ctx context.Context, c *cluster.Cluster, stores Stores) (u coord.Upg
 			// The seals that lead retries to their receipts have no copy on the nodes.
 			step.Next.UniqueChanges = t.UniqueChanges.Renewed(c.Clock.Wall(), c.Tenants.PermitLife(), stores.TTL)
 		}
-		return step, stores.convert(ctx, u.Current, &step.Next)
+		return step, stores.convert(ctx, u.Current, &step.Next, c.Clock.Wall())
 	})
 	if err != nil {
 		return coord.Upgrade{}, false, err

@@ -7,7 +7,7 @@
 //
 //   - A put or delete with a coord.Stamp names its version (put.go). That costs no more than a write without a key.
 //   - Any other write with a stamp, and each write under a unique index, has a receipt (transaction.go).
-//   - The remaining writes have a record (record.go).
+//   - The remaining writes have a record (record.go). So have those that are too large for the ways above.
 //
 // Without a stamp, a write first asks the store for a copy of its finished record (entry.go).
 //

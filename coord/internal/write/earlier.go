@@ -2,8 +2,8 @@ package write
 
 import (
 	"context"
+	"fmt"
 	"strings"
-	"time"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/idempotency"
@@ -11,11 +11,11 @@ import (
 )
 
 // Before coord.ClusterVersion9, a store has decided the requests. For one TTL after the upgrade, a write therefore also
-// looks there for its record, which counts while that store responds.
+// looks there for its record.
 //
-// Since coord.ClusterVersion8, the nodes have a copy of each such record, so the write waits no longer than for an
-// entry. It still looks, because a copy is never completed: only the store can answer a conditional write that has left
-// its key's history.
+// If the nodes may lack that record, the write fails while the store does, as it did before the upgrade. Otherwise it
+// waits no longer than for an entry. It still looks, because the copy on the nodes is never completed: only the store
+// can answer a conditional write that has left its key's history.
 
 // proceedAfterEarlier continues a call that has no entry.
 func (c *call) proceedAfterEarlier() {
@@ -24,7 +24,7 @@ func (c *call) proceedAfterEarlier() {
 	case c.stamp != 0 || !t.NodesDecide() || stores.Previous.ID == "":
 		c.proceed()
 	case stores.Uncopied || c.level == coord.One:
-		c.background(func() { c.awaitEarlier(stores.Previous.ID == coord.FormerStore) })
+		c.background(func() { c.await(c.findEarlier, c.foundEarlier) })
 	case c.x.Responses == nil:
 		c.proceed()
 	default:
@@ -37,29 +37,20 @@ func (c *call) earlierName() string {
 	return string(name[:])
 }
 
-// awaitEarlier looks for a record that the nodes may lack. It leaves half of the remaining time to the write.
-func (c *call) awaitEarlier(inPostgres bool) {
-	ctx, cancel := context.WithTimeout(c.ctx, time.Until(c.deadline)/2)
-	defer cancel()
-
-	var record coord.IdempotencyRecord
-	if store := c.x.Responses; store != nil {
-		// The store is opened only at the upgrade, which is also when the retries of waiting clients arrive.
-		if err := store.AwaitOpening(ctx); err != nil {
-			c.refuse(err)
-			return
-		}
-		if !store.Down() {
-			record, _ = store.Get(ctx, c.earlierName()) // The Cache reports a store that stays down.
-		}
+// findEarlier returns the request's record in the configured store or in Postgres, or the zero record.
+func (c *call) findEarlier(ctx context.Context) (record coord.IdempotencyRecord, err error) {
+	if c.x.Responses != nil {
+		record, err = c.x.Responses.Get(ctx, c.earlierName())
 	}
-
-	if inPostgres && c.x.Former != nil && !isDecision(&record) {
-		var err error
+	inPostgres := c.x.Former != nil && c.x.topology().Idempotency.Previous.ID == coord.FormerStore
+	if inPostgres && err == nil && !isDecision(&record) {
 		record, err = c.x.Former.Reserve(ctx, c.identity(), coord.Fingerprint{}, coord.AttemptID{}, 0)
-		c.x.Cluster.Report(c.ctx, "read an earlier idempotency record", err)
 	}
-	c.foundEarlier(record)
+	if err != nil {
+		return record, fmt.Errorf("%w; only this store has some records from before the upgrade, so bring it back, "+
+			"or give them up with: coordinator idempotency switch -discard-records", err)
+	}
+	return record, nil
 }
 
 // foundEarlier continues the call with the record that the request has left in a store, or with the zero record.

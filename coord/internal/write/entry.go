@@ -17,6 +17,7 @@ import (
 //     writes that it lacks. (NoClusterInName.)
 //  2. It answers a retry only after the checks of a record: fingerprint, TTL and undo. (EntryIgnoresUndo.)
 //  3. It is stored only once its write has met its level. (StoresBeforeCommit.)
+//  4. It no longer speaks for the nodes once one of them has restarted, because they may have gone back to snapshots.
 //
 // So a lost entry costs the calls that the first attempt has made, and nothing else. Only at the level One is the entry
 // the sole memory. A retry then writes again if the first attempt has not finished, or the store has forgotten it.
@@ -33,17 +34,21 @@ func (c *call) askStore() {
 		c.x.Responses.Find(c.entryName, c.foundEntry)
 		return
 	}
-	c.background(c.awaitEntry)
+	c.background(func() { c.await(c.findEntry, c.foundEntry) })
 }
 
-// awaitEntry looks for the entry of a write that cannot do without the store.
-func (c *call) awaitEntry() {
+func (c *call) findEntry(ctx context.Context) (coord.IdempotencyRecord, error) {
+	return c.x.Responses.Get(ctx, c.entryName)
+}
+
+// await continues a call that cannot do without a store with the result of a lookup there, or else refuses it.
+func (c *call) await(find func(context.Context) (coord.IdempotencyRecord, error), found func(coord.IdempotencyRecord)) {
 	ctx, cancel := context.WithDeadline(c.ctx, c.deadline)
 	defer cancel()
-	entry, err := c.x.Responses.Get(ctx, c.entryName)
+	record, err := find(ctx)
 	switch {
 	case err == nil:
-		c.foundEntry(entry)
+		found(record)
 	case ctx.Err() != nil:
 		c.refuse(cluster.AbandonError(ctx))
 	default:
@@ -55,10 +60,8 @@ func (c *call) awaitEntry() {
 func (c *call) foundEntry(entry coord.IdempotencyRecord) {
 	defer panics.Handle(c.abort)
 
-	// The store counts the TTL by its own clock, and from a later moment.
-	age := c.x.Cluster.Clock.Wall().Sub(time.Unix(0, entry.Version.Timestamp))
 	switch {
-	case entry.State != coord.RecordDone || age >= c.x.IdempotencyTTL:
+	case !c.counts(&entry):
 		c.proceedAfterEarlier()
 	case c.isAnsweredBy(&entry):
 		c.respond(c.answer(&entry))
@@ -67,6 +70,18 @@ func (c *call) foundEntry(entry coord.IdempotencyRecord) {
 	default:
 		c.proceed()
 	}
+}
+
+// counts reports whether the result of a lookup is an entry that is still in force.
+func (c *call) counts(entry *coord.IdempotencyRecord) bool {
+	if entry.State != coord.RecordDone {
+		return false
+	}
+	written := time.Unix(0, entry.Version.Timestamp)
+	if c.x.Cluster.Clock.Wall().Sub(written) >= c.x.IdempotencyTTL {
+		return false // The store counts the TTL by its own clock, and from a later moment.
+	}
+	return entry.Level == coord.One || !c.x.Cluster.View().StartedSince(written)
 }
 
 // needsEntry reports whether a result must be kept. A duplicate does not tell the time of its write.

@@ -113,6 +113,18 @@ var responseScenarios = []scenario{
 		retry, err := putAt(w.b, "x", coord.Quorum)
 		w.expectRepetition("with the store", first, retry, err)
 	}},
+	{"a store that is too slow delays no further write", nil, func(w *world) {
+		w.b.Idempotency.SetRoundTrip(200 * time.Millisecond)
+		_, err := putAt(w.b, "x", coord.Quorum)
+		w.Must(err)
+		for i := range 20 {
+			time.Sleep(130 * time.Millisecond)
+			began := time.Now()
+			_, err := putAt(w.b, fmt.Sprint("key", i), coord.Quorum)
+			w.Must(err)
+			expect(w, "the write has waited for the store", time.Since(began) >= moment/2, false)
+		}
+	}},
 	{"the level one needs the store, but no quorum", nil, func(w *world) {
 		w.b.Idempotency.Set(cluster.Rejected)
 		_, err := putAt(w.b, "x", coord.One)
@@ -270,6 +282,29 @@ var responseScenarios = []scenario{
 		_, err := putAt(w.b, "y", coord.Quorum)
 		w.Must(err)
 		w.expectValues(values{"y": "once"})
+	}},
+	{"an entry does not acknowledge a write that the nodes have lost", nil, func(w *world) {
+		ids := []string{"n1", "n2", "n3"}
+		snapshots := map[string]cluster.Snapshot{}
+		for _, id := range ids {
+			snapshots[id] = w.Node(id).Snapshot()
+		}
+		time.Sleep(5 * time.Second)
+		for _, kind := range keyedWrites {
+			w.writeAndReplace(kind.send, kind.key, coord.Quorum)
+		}
+		for _, id := range ids {
+			w.Node(id).Revert(snapshots[id])
+		}
+		time.Sleep(5 * time.Second)
+		_, err := w.b.Engine().Members.AcceptOlder(w.Context(), ids)
+		w.Must(err)
+
+		for _, kind := range keyedWrites {
+			_, err := kind.send(w.b, kind.key, coord.Quorum)
+			w.Must(err)
+		}
+		w.expectValues(values{"put": "once", "update": "+"})
 	}},
 	{"an entry that outlives its record or is damaged does not count", nil, func(w *world) {
 		w.writeAndReplace(putAt, "x", coord.Quorum)

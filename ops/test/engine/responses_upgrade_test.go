@@ -56,6 +56,28 @@ var fenceScenarios = []scenario{
 		expect(w, "the retry is a duplicate", retry.Duplicate, true)
 		w.expectValues(values{"x": "later"})
 	}},
+	{"a write does without records that have copies" + beforeUpgrade, nil, func(w *world) {
+		w.leftVersion7(cluster.IdempotencyTTL + time.Minute)
+		w.FinishUpgrade()
+		w.a.Idempotency.Set(cluster.Rejected)
+		w.writeAndReplace(appendAt, "x", coord.Quorum)
+	}},
+	{"a write needs records that have no copies, until they are given up" + beforeUpgrade, nil, func(w *world) {
+		w.leftVersion7(time.Second)
+		w.FinishUpgrade()
+		w.a.Idempotency.Set(cluster.Rejected)
+		_, err := appendAt(w.a, "x", coord.Quorum)
+		w.expectFailure("without the store", err, coord.ErrIdempotencyUnavailable, coord.NotApplied)
+		expect(w, "the error names the way out", strings.Contains(fmt.Sprint(err), "-discard-records"), true)
+		w.a.Idempotency.Set(cluster.Silent)
+		_, err = appendAt(w.a, "x", coord.Quorum)
+		expect(w, "a write fails while the store is silent", err != nil, true)
+		w.expectValues(values{"x": "10"})
+
+		_, _, err = w.a.Engine().Idempotency.Switch(w.Context(), true)
+		w.Must(err)
+		w.writeAndReplace(appendAt, "x", coord.Quorum)
+	}},
 	{"a retry finds its receipt without its seal" + beforeUpgrade, nil, func(w *world) {
 		w.KeepFirstTermFormat()
 		w.declare()
@@ -67,6 +89,17 @@ var fenceScenarios = []scenario{
 			time.Sleep(4 * time.Second)
 		})
 	}},
+}
+
+// leftVersion7 lets the topology say that the cluster had version 7 until some time ago.
+func (w *world) leftVersion7(ago time.Duration) {
+	state := w.a.Engine().Cluster
+	w.Must(state.ChangeTopology(w.Context(), func(t *coord.Topology) (coord.TopologyStep, error) {
+		next := *t
+		next.Version++
+		next.NamedFrom = coord.Stamp(state.Clock.Wall().Add(-ago).UnixMilli())
+		return coord.TopologyStep{Next: next}, nil
+	}))
 }
 
 // handOver lets the store of responses have the record of the request "once" on a key, as a real store does.

@@ -30,7 +30,6 @@ type Shape struct {
 	NodeFlags []string
 
 	// Embedded selects SQLite and a Badger store for each coordinator, so that the test needs only Go.
-	// Coordinators cannot share Badger, so only one of them then accepts idempotency keys.
 	Embedded bool
 	// Idempotency is the label of another idempotency store.
 	Idempotency string
