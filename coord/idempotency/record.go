@@ -98,6 +98,14 @@ const (
 	stageLast     = StageAssigned + byte(coord.All)
 )
 
+// usualBytes is enough for the record of a plain write to a key that three coordinators have written.
+const usualBytes = 160
+
+// Encode returns the binary form of an idempotency record.
+func Encode(record *coord.IdempotencyRecord) []byte {
+	return Append(make([]byte, 0, usualBytes), record)
+}
+
 // Append appends the binary form of an idempotency record to dst.
 func Append(dst []byte, c *coord.IdempotencyRecord) []byte {
 	stage := byte(StageReserved)

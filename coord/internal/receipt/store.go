@@ -264,9 +264,6 @@ func (s *Store) changeIn(
 	return recordOf(s.keys.Update(inKeyspace(ctx, request), coord.Free{}, s.update(key, round, request, step)))
 }
 
-// usualRecordBytes is enough for the record of a plain write to a key that three coordinators have written.
-const usualRecordBytes = 160
-
 // update returns the conditional operation that runs a step on the record under a key.
 func (s *Store) update(
 	key string, round coord.Invitation, request *coord.IdempotentRequest, step func(*coord.IdempotencyRecord) bool,
@@ -291,7 +288,7 @@ func (s *Store) update(
 			case !changed:
 				return coord.Mutation{}, record
 			}
-			set := Set(idempotency.Append(make([]byte, 0, usualRecordBytes), &record))
+			set := Set(idempotency.Encode(&record))
 			set.Type = valueType
 			// Full disks must not stop a deletion, or the end of a request.
 			set.Auxiliary = holds || record.Version.Tombstone

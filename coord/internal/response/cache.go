@@ -80,11 +80,8 @@ func (c *Cache) Put(ctx context.Context, name string, record *coord.IdempotencyR
 	_, _ = await(ctx, &c.puts, encode(name, record)) // The lane reports a failure, which must not fail the write.
 }
 
-// usualEntryBytes is enough for the entry of a put to a key that three coordinators have written.
-const usualEntryBytes = 160
-
 func encode(name string, record *coord.IdempotencyRecord) coord.ResponseEntry {
-	return coord.ResponseEntry{Name: name, Value: idempotency.Append(make([]byte, 0, usualEntryBytes), record)}
+	return coord.ResponseEntry{Name: name, Value: idempotency.Encode(record)}
 }
 
 // decode takes a damaged entry for a lost one.

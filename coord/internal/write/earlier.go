@@ -3,7 +3,6 @@ package write
 import (
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/idempotency"
@@ -68,5 +67,6 @@ func (c *call) foundEarlier(record coord.IdempotencyRecord) {
 
 // isDecision is false for a reservation, and for a seal, which only refers to another place.
 func isDecision(record *coord.IdempotencyRecord) bool {
-	return record.State >= coord.RecordAssigned && !strings.HasPrefix(record.Version.Writer.ID, "(")
+	writer := record.Version.Writer.ID
+	return record.State >= coord.RecordAssigned && writer != sealWriter && writer != coord.MovedSeal
 }

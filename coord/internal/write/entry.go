@@ -18,6 +18,7 @@ import (
 //  2. It answers a retry only after the checks of a record: fingerprint, TTL and undo. (EntryIgnoresUndo.)
 //  3. It is stored only once its write has met its level. (StoresBeforeCommit.)
 //  4. It no longer speaks for the nodes once one of them has restarted, because they may have gone back to snapshots.
+//     (EntryOutlivesNodes.)
 //
 // So a lost entry costs the calls that the first attempt has made, and nothing else. Only at the level One is the entry
 // the sole memory. A retry then writes again if the first attempt has not finished, or the store has forgotten it.

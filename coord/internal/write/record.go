@@ -43,7 +43,7 @@ func (x *Writer) keepInRecord(w *Write, req *coord.TransactionRequest, tenant *c
 	req.Encode = func(response any) []byte {
 		o := response.(*outcome)
 		record := idempotency.Finished(w.Fingerprint, new(resultOf(o, tenant)), w.Encode(o.response), o.time)
-		return idempotency.Append(nil, &record)
+		return idempotency.Encode(&record)
 	}
 
 	run := req.Run

@@ -283,7 +283,7 @@ var responseScenarios = []scenario{
 		w.Must(err)
 		w.expectValues(values{"y": "once"})
 	}},
-	{"an entry does not acknowledge a write that the nodes have lost", nil, func(w *world) {
+	{"an entry does not acknowledge a write that the nodes have lost", finds(mutant.EntryOutlivesNodes), func(w *world) {
 		ids := []string{"n1", "n2", "n3"}
 		snapshots := map[string]cluster.Snapshot{}
 		for _, id := range ids {

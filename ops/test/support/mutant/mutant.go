@@ -73,6 +73,7 @@ const (
 	NoClusterInName    Bug = "the name of an entry lacks the id of the cluster"
 	EntryIgnoresUndo   Bug = "an entry answers a retry whose write was undone"
 	StoresBeforeCommit Bug = "an entry is stored although its write has not met its level"
+	EntryOutlivesNodes Bug = "an entry answers a retry although the nodes have gone back"
 	OldWayGoesOn       Bug = "an attempt follows the old store's record after the upgrade"
 )
 
