@@ -33,8 +33,6 @@ type Document struct {
 	prepaid int // prepaid is how many more bytes conditions may read before they spend any.
 	err     error
 
-	input   bytes.Buffer
-	decoder jsontext.Decoder
 	operand operand
 	term    []byte    // term is a reusable buffer.
 	element *Document // element reads the elements of an array. It is nil until one is needed.
@@ -49,7 +47,7 @@ type member struct {
 	folds   bool
 
 	value    jsontext.Value // value is empty if the field is missing.
-	entered  int            // entered counts the names of path that lead to where the decoder is.
+	entered  int            // entered counts the names of path that lead to where the reading is.
 	hiddenBy obstacle       // hiddenBy is what path has met instead of an object, if anything.
 }
 
@@ -60,14 +58,13 @@ func (d *Document) Read(value []byte, fields []string) (isObject bool) {
 	d.begin(value, fields)
 	d.prepaid = len(value)
 
-	d.decode(value)
-	if d.decoder.PeekKind() != '{' || d.readObject(0) != nil {
+	at := skipSpace(value, 0)
+	if peek(value, at) != '{' {
 		return false
 	}
-	return len(bytes.TrimLeft(value[d.decoder.InputOffset():], whitespace)) == 0
+	end := d.readObject(at, 0)
+	return skipSpace(value, end) == len(value)
 }
-
-const whitespace = " \t\r\n"
 
 // SkipMark returns a value without its byte order mark, if the format skips that.
 func SkipMark(value []byte, format coord.TermFormat) []byte {
@@ -112,33 +109,23 @@ func (d *Document) parseFields(fields []string) {
 	}
 }
 
-// decode makes the decoder begin at a value.
-func (d *Document) decode(value []byte) {
-	d.input = *bytes.NewBuffer(slices.Clip(value))
-	// Without these options, half a surrogate pair in any field would hide the whole document from all queries.
-	d.decoder.Reset(&d.input, jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+// readObject is skipValue for an object to which a number of names have led, and finds the fields in it.
+func (d *Document) readObject(at, depth int) int {
+	at, more := enter(d.text, at, '}')
+	for more {
+		var name []byte
+		name, at = skipName(d.text, at)
+		if at == malformed {
+			return malformed
+		}
+		at = d.readMember(at, depth, Unquote(name))
+		at, more = proceed(d.text, at, '}')
+	}
+	return at
 }
 
-// readObject reads the next object, to which a number of names have led.
-func (d *Document) readObject(depth int) error {
-	if _, err := d.decoder.ReadToken(); err != nil {
-		return err
-	}
-	for d.decoder.PeekKind() != '}' {
-		name, err := d.decoder.ReadValue()
-		if err != nil {
-			return err
-		}
-		if err := d.readMember(depth, Unquote(name)); err != nil {
-			return err
-		}
-	}
-	_, err := d.decoder.ReadToken()
-	return err
-}
-
-// readMember reads the value that follows a name.
-func (d *Document) readMember(depth int, name []byte) (err error) {
+// readMember is skipValue for the value that follows a name.
+func (d *Document) readMember(at, depth int, name []byte) (end int) {
 	var isWanted, hasWanted bool // hasWanted is set if a field lies within the value.
 	for i := range d.members {
 		m := &d.members[i]
@@ -154,22 +141,17 @@ func (d *Document) readMember(depth int, name []byte) (err error) {
 			m.hiddenBy = obstacle{dottedName, depth}
 		}
 	}
-	if !isWanted {
-		_, err = d.decoder.ReadValue()
-		return err
-	}
 
-	start := d.decoder.InputOffset()
-	if hasWanted && d.decoder.PeekKind() == '{' {
-		err = d.readObject(depth + 1)
+	if hasWanted && peek(d.text, at) == '{' {
+		end = d.readObject(at, depth+1)
 	} else {
-		_, err = d.decoder.ReadValue()
+		end = skipValue(d.text, at, depth+1)
 	}
-	if err != nil {
-		return err
+	if !isWanted || end == malformed {
+		return end
 	}
 
-	value := jsontext.Value(bytes.TrimLeft(d.text[start:d.decoder.InputOffset()], whitespace+":"))
+	value := jsontext.Value(d.text[at:end])
 	for i := range d.members {
 		m := &d.members[i]
 		if m.entered <= depth {
@@ -182,7 +164,7 @@ func (d *Document) readMember(depth int, name []byte) (err error) {
 			m.hiddenBy = obstacleOf(value, depth+1)
 		}
 	}
-	return nil
+	return end
 }
 
 // joins reports whether one name is several others, with dots between them.
@@ -293,13 +275,12 @@ func (d *Document) elements(value jsontext.Value) iter.Seq[jsontext.Value] {
 		if value.Kind() != '[' {
 			return
 		}
-		d.decode(value)
-		_, _ = d.decoder.ReadToken() // Read has checked the syntax.
-		for d.err == nil && d.decoder.PeekKind() != ']' {
-			element, err := d.decoder.ReadValue()
-			if err != nil || !yield(element) {
+		for at, more := enter(value, 0, ']'); more && d.err == nil; {
+			end := skipValue(value, at, 1) // Read has checked the syntax.
+			if !yield(value[at:end]) {
 				return
 			}
+			at, more = proceed(value, end, ']')
 		}
 	}
 }
@@ -320,8 +301,7 @@ func (d *Document) readElement(element jsontext.Value, fields []string) *Documen
 	e.prepaid = len(element)
 
 	if element.Kind() == '{' {
-		e.decode(element)
-		_ = e.readObject(0) // Read has checked the syntax.
+		e.readObject(0, 0) // Read has checked the syntax.
 	}
 	for i := range e.members {
 		if m := &e.members[i]; len(m.path) == 0 {

@@ -5,6 +5,7 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
+	"slices"
 	"unicode/utf8"
 )
 
@@ -41,9 +42,9 @@ func (d *Document) problemOfFields(fields []string) string {
 // problemOfValue returns why a value that is no JSON object cannot be compared. It returns "" for a single value, such
 // as a counter, which has no fields.
 func (d *Document) problemOfValue() string {
-	d.decode(d.text)
-	value, err := d.decoder.ReadValue()
-	at := len(d.text) - len(bytes.TrimLeft(d.text[d.decoder.InputOffset():], whitespace))
+	decoder := lenientDecoder(d.text)
+	value, err := decoder.ReadValue()
+	at := skipSpace(d.text, int(decoder.InputOffset()))
 	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		at = min(int(syntax.ByteOffset), len(d.text))
 	}
@@ -57,15 +58,18 @@ func (d *Document) problemOfValue() string {
 	return ""
 }
 
-// maxNesting is how deeply package jsontext lets arrays and objects be nested.
-const maxNesting = 10_000
+// lenientDecoder returns a decoder that accepts what skipValue does, and can tell where a text is malformed.
+func lenientDecoder(text []byte) *jsontext.Decoder {
+	input := bytes.NewBuffer(slices.Clip(text))
+	return jsontext.NewDecoder(input, jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
+}
 
 // fault describes what stands at the offset at which a value stops being JSON.
 func fault(value []byte, at int) string {
 	rest := bytes.TrimPrefix(value[at:], []byte("-"))
 	r, size := utf8.DecodeRune(value[at:])
 	switch {
-	case len(bytes.TrimLeft(value, whitespace)) == 0:
+	case skipSpace(value, 0) == len(value):
 		return "is empty"
 	case at == len(value):
 		return "ends too early"
@@ -83,11 +87,10 @@ func fault(value []byte, at int) string {
 
 // depthAfter returns how many arrays and objects are open after the beginning of a value.
 func depthAfter(beginning []byte) int {
-	var d Document
-	d.decode(beginning)
+	decoder := lenientDecoder(beginning)
 	for {
-		if _, err := d.decoder.ReadToken(); err != nil {
-			return d.decoder.StackDepth()
+		if _, err := decoder.ReadToken(); err != nil {
+			return decoder.StackDepth()
 		}
 	}
 }
