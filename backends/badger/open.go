@@ -107,8 +107,14 @@ func (o *IdempotencyOptions) openDB() (*badger.DB, error) {
 		const small = idempotencyMemTable / inMemoryDivisor
 		settings = settings.WithDir("").WithValueDir("").WithInMemory(true).
 			WithMemTableSize(small).WithValueThreshold(small / 16)
+	} else if err := checkTables(&settings); err != nil {
+		return nil, err
 	}
-	return badger.Open(settings)
+	db, err := badger.Open(settings)
+	if err != nil {
+		return nil, err // Badger may also return a database, whose calls would hang.
+	}
+	return db, nil
 }
 
 // newIdempotency creates the data directory and returns a store whose database is not open yet, also with an error.

@@ -11,6 +11,7 @@ import (
 	"github.com/dgraph-io/badger/v4"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/backoff"
 )
 
 // Responses implements coord.Responses in a Badger database, for the one coordinator that has the directory open.
@@ -24,6 +25,10 @@ type Responses struct {
 	mu     sync.RWMutex // mu is read-locked to use db, and locked to open or close it.
 	db     *badger.DB
 	closed bool
+	// Badger leaves goroutines behind when it fails to open. So its last error stands for some time, ever longer.
+	failure error
+	retryAt time.Time
+	pauses  backoff.Backoff
 }
 
 // NewResponses returns a store whose database is not open yet. Sync, Checkpoints and AcceptOlder do not apply.
@@ -32,7 +37,7 @@ func NewResponses(opts IdempotencyOptions) (*Responses, error) {
 	if err := opts.prepare(); err != nil {
 		return nil, fmt.Errorf("open the idempotency store in %s: %w", opts.Dir, err)
 	}
-	r := &Responses{opts: opts}
+	r := &Responses{opts: opts, pauses: backoff.Backoff{First: 100 * time.Millisecond, Limit: time.Minute}}
 	r.disk = opts.guard(func() *badger.DB { return r.db })
 	return r, nil
 }
@@ -142,7 +147,7 @@ func (r *Responses) use(what string, work func(*badger.DB) error) (err error) {
 	return nil
 }
 
-func (r *Responses) open() (err error) {
+func (r *Responses) open() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -150,6 +155,8 @@ func (r *Responses) open() (err error) {
 		return errIdempotencyClosed
 	case r.db != nil:
 		return nil
+	case r.failure != nil && r.opts.Wall().Before(r.retryAt):
+		return r.failure
 	}
 	if err := r.opts.makeDir(); err != nil {
 		return err
@@ -157,8 +164,11 @@ func (r *Responses) open() (err error) {
 	if err := r.disk.checkNow(r.disk.minFree); err != nil {
 		return err
 	}
-	r.db, err = r.opts.openDB()
-	return err
+	r.db, r.failure = r.opts.openDB()
+	if r.failure != nil {
+		r.retryAt = r.opts.Wall().Add(r.pauses.Next())
+	}
+	return r.failure
 }
 
 // closeDB closes the database. Without the disk space for that, it stays open, as if the process were killed later.

@@ -2,6 +2,8 @@ package badger
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -51,6 +53,26 @@ func TestResponsesReadTheRecordsOfTheirDirectory(t *testing.T) {
 	must.Succeed(t, err)
 	if record, err := idempotency.Decode(values[0]); err != nil || record.Version.Compare(&version) != 0 {
 		t.Errorf("got %+v, %v", record, err)
+	}
+}
+
+func TestResponsesFailAtADamagedTableUntilItsDirectoryIsDeleted(t *testing.T) {
+	entries := []coord.ResponseEntry{{Name: "a", Value: []byte("value")}}
+	for _, size := range []int64{0, 10, 100} {
+		now := time.Now()
+		opts := IdempotencyOptions{Dir: t.TempDir(), Wall: func() time.Time { return now }}
+		first := newResponses(t, opts)
+		must.Succeed(t, errors.Join(first.Put(t.Context(), entries), first.Close()))
+		tables := must.Value(filepath.Glob(filepath.Join(opts.Dir, "*.sst")))(t)
+		must.Succeed(t, os.Truncate(tables[0], size))
+
+		store := newResponses(t, opts)
+		if err := store.Ping(t.Context()); !errors.Is(err, coord.ErrIdempotencyUnavailable) {
+			t.Errorf("a ping with a table of %d bytes: %v", size, err)
+		}
+		must.Succeed(t, os.RemoveAll(opts.Dir))
+		now = now.Add(time.Second)
+		must.Succeed(t, store.Put(t.Context(), entries))
 	}
 }
 

@@ -142,6 +142,10 @@ func (*call) Found(coord.ReadResult, error) {}
 
 // finish receives the result of a transaction or an update.
 func (c *call) finish(result coord.UpdateResult, err error) {
+	if errors.Is(err, coord.ErrOutcomeUnknown) && c.mayHaveEarlier() {
+		c.background(func() { c.explainUnknown(err) })
+		return
+	}
 	if c.needsEntry(result.Duplicate, err) {
 		c.keepResult(&result)
 	}

@@ -6,28 +6,41 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/idempotency"
-	"github.com/pairdb/coordinator/coord/panics"
 )
 
-// Before coord.ClusterVersion9, a store has decided the requests. For one TTL after the upgrade, a write therefore also
-// looks there for its record.
+// Before coord.ClusterVersion9, a store has decided the requests. For one TTL after the upgrade, a write therefore may
+// need its record in that store, and then fails while the store does, as it did before the upgrade:
 //
-// If the nodes may lack that record, the write fails while the store does, as it did before the upgrade. Otherwise it
-// waits no longer than for an entry. It still looks, because the copy on the nodes is never completed: only the store
-// can answer a conditional write that has left its key's history.
+//   - It asks first if the nodes may lack a copy of the record.
+//   - Otherwise the nodes decide, because only they know whether they have gone back to snapshots. But a copy is never
+//     completed, so the store is still asked about a conditional write that has left its key's history.
+
+// mayHaveEarlier reports whether a store may have a record of the request from before the upgrade.
+func (c *call) mayHaveEarlier() bool {
+	t := c.x.topology()
+	return c.permitted != nil && c.stamp == 0 && t.NodesDecide() && t.Idempotency.Previous.ID != ""
+}
 
 // proceedAfterEarlier continues a call that has no entry.
 func (c *call) proceedAfterEarlier() {
-	t := c.x.topology()
-	switch stores := &t.Idempotency; {
-	case c.stamp != 0 || !t.NodesDecide() || stores.Previous.ID == "":
-		c.proceed()
-	case stores.Uncopied || c.level == coord.One:
+	mayLackCopy := c.x.topology().Idempotency.Uncopied || c.level == coord.One
+	if mayLackCopy && c.mayHaveEarlier() {
 		c.background(func() { c.await(c.findEarlier, c.foundEarlier) })
-	case c.x.Responses == nil:
-		c.proceed()
+		return
+	}
+	c.proceed()
+}
+
+// explainUnknown ends a call whose outcome the nodes cannot tell, with the response in its earlier record if possible.
+func (c *call) explainUnknown(unknown error) {
+	record, err := c.lookUp(c.findEarlier)
+	switch {
+	case err != nil:
+		c.respond(coord.UpdateResult{}, coord.Failed(coord.InDoubt, err))
+	case isDecision(&record) && c.isAnsweredBy(&record):
+		c.respond(c.answer(&record))
 	default:
-		c.x.Responses.Find(c.earlierName(), c.foundEarlier)
+		c.respond(coord.UpdateResult{}, unknown)
 	}
 }
 
@@ -54,14 +67,13 @@ func (c *call) findEarlier(ctx context.Context) (record coord.IdempotencyRecord,
 
 // foundEarlier continues the call with the record that the request has left in a store, or with the zero record.
 func (c *call) foundEarlier(record coord.IdempotencyRecord) {
-	defer panics.Handle(c.abort)
 	switch {
 	case !isDecision(&record):
 		c.proceed()
 	case c.isAnsweredBy(&record):
 		c.respond(c.answer(&record))
 	default:
-		c.background(func() { c.adopt(record) })
+		c.adopt(record)
 	}
 }
 

@@ -42,19 +42,28 @@ func (c *call) findEntry(ctx context.Context) (coord.IdempotencyRecord, error) {
 	return c.x.Responses.Get(ctx, c.entryName)
 }
 
+// lookup returns a request's record in some store, or the zero record.
+type lookup func(context.Context) (coord.IdempotencyRecord, error)
+
 // await continues a call that cannot do without a store with the result of a lookup there, or else refuses it.
-func (c *call) await(find func(context.Context) (coord.IdempotencyRecord, error), found func(coord.IdempotencyRecord)) {
+func (c *call) await(find lookup, found func(coord.IdempotencyRecord)) {
+	record, err := c.lookUp(find)
+	if err != nil {
+		c.refuse(err)
+		return
+	}
+	found(record)
+}
+
+// lookUp runs a lookup until the call's deadline.
+func (c *call) lookUp(find lookup) (coord.IdempotencyRecord, error) {
 	ctx, cancel := context.WithDeadline(c.ctx, c.deadline)
 	defer cancel()
 	record, err := find(ctx)
-	switch {
-	case err == nil:
-		found(record)
-	case ctx.Err() != nil:
-		c.refuse(cluster.AbandonError(ctx))
-	default:
-		c.refuse(err)
+	if err != nil && ctx.Err() != nil {
+		err = cluster.AbandonError(ctx)
 	}
+	return record, err
 }
 
 // foundEntry continues the call with the request's entry, or with the zero record.

@@ -284,27 +284,7 @@ var responseScenarios = []scenario{
 		w.expectValues(values{"y": "once"})
 	}},
 	{"an entry does not acknowledge a write that the nodes have lost", finds(mutant.EntryOutlivesNodes), func(w *world) {
-		ids := []string{"n1", "n2", "n3"}
-		snapshots := map[string]cluster.Snapshot{}
-		for _, id := range ids {
-			snapshots[id] = w.Node(id).Snapshot()
-		}
-		time.Sleep(5 * time.Second)
-		for _, kind := range keyedWrites {
-			w.writeAndReplace(kind.send, kind.key, coord.Quorum)
-		}
-		for _, id := range ids {
-			w.Node(id).Revert(snapshots[id])
-		}
-		time.Sleep(5 * time.Second)
-		_, err := w.b.Engine().Members.AcceptOlder(w.Context(), ids)
-		w.Must(err)
-
-		for _, kind := range keyedWrites {
-			_, err := kind.send(w.b, kind.key, coord.Quorum)
-			w.Must(err)
-		}
-		w.expectValues(values{"put": "once", "update": "+"})
+		w.loseWrites(func() {})
 	}},
 	{"an entry that outlives its record or is damaged does not count", nil, func(w *world) {
 		w.writeAndReplace(putAt, "x", coord.Quorum)
@@ -328,6 +308,32 @@ var responseScenarios = []scenario{
 		}
 		expect(w, "records", records, 2)
 	}},
+}
+
+// loseWrites sends each kind of write, sets all nodes back to before that, and checks that the retries take effect.
+func (w *world) loseWrites(meanwhile func()) {
+	ids := []string{"n1", "n2", "n3"}
+	snapshots := map[string]cluster.Snapshot{}
+	for _, id := range ids {
+		snapshots[id] = w.Node(id).Snapshot()
+	}
+	time.Sleep(5 * time.Second)
+	for _, kind := range keyedWrites {
+		w.writeAndReplace(kind.send, kind.key, coord.Quorum)
+	}
+	meanwhile()
+	for _, id := range ids {
+		w.Node(id).Revert(snapshots[id])
+	}
+	time.Sleep(5 * time.Second)
+	_, err := w.b.Engine().Members.AcceptOlder(w.Context(), ids)
+	w.Must(err)
+
+	for _, kind := range keyedWrites {
+		_, err := kind.send(w.b, kind.key, coord.Quorum)
+		w.Must(err)
+	}
+	w.expectValues(values{"put": "once", "update": "+"})
 }
 
 // entry returns what the store has for the request "once" on a key, in a cluster with an id.

@@ -38,12 +38,25 @@ var fenceScenarios = []scenario{
 		first := w.writeAndReplace(appendAt, "x", coord.Quorum)
 		w.handOver("x")
 		w.FinishUpgrade()
+		w.a.Idempotency.Set(cluster.Rejected)
+		_, err := appendAt(w.a, "x", coord.Quorum)
+		w.expectFailure("without the store", err, coord.ErrIdempotencyUnavailable, coord.InDoubt)
+		w.a.Idempotency.Set(cluster.Up)
 		retry, err := appendAt(w.a, "x", coord.Quorum)
 		w.expectRepetition("x", first, retry, err)
 
 		w.Until("the store is no longer read", func() bool { return w.Topology().Idempotency.Previous.ID == "" })
 	}},
+	{"the store does not acknowledge a write that the nodes have lost" + beforeUpgrade, nil, func(w *world) {
+		w.loseWrites(func() {
+			for _, kind := range keyedWrites {
+				w.handOver(kind.key)
+			}
+			w.FinishUpgrade()
+		})
+	}},
 	{"an interrupted write that only the store knows keeps its version" + beforeUpgrade, nil, func(w *world) {
+		w.leftVersion7(time.Second)
 		uncopied := w.a.reject(onRequest())
 		_, err := putAt(w.a, "x", coord.Quorum)
 		expect(w, "the first attempt lacks a quorum", errors.Is(err, coord.ErrNoQuorum), true)
