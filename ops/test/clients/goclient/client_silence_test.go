@@ -151,7 +151,7 @@ func withPair(t *testing.T, test func(*testing.T, *pair)) {
 		config := cluster.Config{Latency: 5 * time.Millisecond, Stamps: true}
 		p := &pair{Cluster: cluster.New(t, config), t: t, servers: map[string]*frontend.Server{}}
 		first := p.AddCoordinator(nil).Engine()
-		p.serve("c1", counted{first.Transactions, first, p})
+		p.serve("c1", counted{wiring.Gate(first).Transactions, first, p})
 		p.serve("c2", plain{p.AddCoordinator(nil).Engine()})
 		p.Bootstrap()
 		p.Put("k", "v")
