@@ -171,7 +171,8 @@ func hotKeysBesideStalledDisk(t *testing.T, p path) {
 				e := coordinator.Engine()
 				all.Go(func() {
 					for ; time.Now().Before(ends); done[i]++ {
-						_, err := e.Transactions.Transact(c.Context(), coord.Free{}, cluster.Transfer(keys[0], keys[1], 1))
+						transfer := cluster.Transfer(keys[0], keys[1], 1)
+						_, err := e.Transactions.Transact(c.Context(), coord.Free{}, transfer)
 						if err != nil {
 							c.Errorf("transfer: %v", err)
 						}

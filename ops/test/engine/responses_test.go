@@ -283,7 +283,7 @@ var responseScenarios = []scenario{
 		w.Must(err)
 		w.expectValues(values{"y": "once"})
 	}},
-	{"an entry does not acknowledge a write that the nodes have lost", finds(mutant.EntryOutlivesNodes), func(w *world) {
+	{"an entry does not acknowledge a write that the nodes lost", finds(mutant.EntryOutlivesNodes), func(w *world) {
 		w.loseWrites(func() {})
 	}},
 	{"an entry that outlives its record or is damaged does not count", nil, func(w *world) {
