@@ -10,10 +10,11 @@ import (
 // Each storage node remembers which rows it has changed in the last seconds. A row is a name, or an entry of an index.
 // With that log, a coordinator makes a page show one moment (see package moment).
 
-// MaxNamedKeys limits the keys of ListRequest.Keys and of Rows.Keys.
+// MaxNamedKeys limits the keys of ListRequest.Keys and of Rows.Keys. A read of more asks a node in parts.
 const MaxNamedKeys = 10_000
 
-// Rows selects some rows of a keyspace. It never has internal keys, or those of other Redis databases than 0.
+// Rows selects some rows of a keyspace. It never has internal keys, and those of other Redis databases than 0 only if
+// it names them.
 type Rows struct {
 	Keyspace, Prefix string
 	// Index and Fixed mean the same as in IndexRequest. If Index is 0, the rows are names.

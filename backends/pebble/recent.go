@@ -7,7 +7,6 @@ import (
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/recent"
 	"github.com/pairdb/coordinator/coord"
-	"github.com/pairdb/coordinator/coord/keyname"
 )
 
 // recentRows has the log of package recent follow the records, and serves the checks of pages.
@@ -34,7 +33,7 @@ func (r *recentRows) apply(w *writer, changes []change) {
 // recentChange returns what the log keeps of a change, and reports whether a page can depend on that.
 func recentChange(ch *change) (logged recent.Change, matters bool) {
 	key := &ch.after.key
-	if coord.IsInternalKey(key.Key) || keyname.Database(key.Key) != 0 {
+	if coord.IsInternalKey(key.Key) {
 		return logged, false
 	}
 	// Only what is dead, or has moved to other nodes, is dropped. No claim could stop that for the sake of a page.

@@ -21,10 +21,10 @@ import (
 // manyAtOnce is how many operations of PutMany or DeleteMany are in flight.
 const manyAtOnce = 256
 
-// GetMany reads many keys as they were at one moment, up to 10,000 keys, 1 MB of names and 32 MiB. A larger call reads
-// them in several such parts, as does one that waits many seconds for the tenant's rates. At another level than Quorum,
-// each key is read on its own. The result does not contain absent keys. If some reads fail, the error is a *ManyError,
-// and the result contains the values that were read.
+// GetMany reads keys as they were at one moment. It refuses more than 100,000, or 10 MiB of names. Beyond 32 MiB, it
+// reads them in several such parts, and also if it waits many seconds for the tenant's rates. At another level than
+// Quorum, each key is read on its own. The result does not contain absent keys. If some reads fail, the error is a
+// *ManyError, and the result contains the values that were read.
 func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte, error) {
 	read := &batchRead{values: make(map[string][]byte, len(keys)), failed: map[string]error{}}
 	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
@@ -33,6 +33,10 @@ func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte,
 		} else {
 			read.failed[key] = invalid(false, "the key is not valid UTF-8")
 		}
+	}
+
+	if err := checkNames(read.pending); err != nil {
+		return nil, err
 	}
 
 	job := bulkJob{opts: &c.opts, began: time.Now()}
@@ -50,10 +54,20 @@ func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte,
 	return read.values, nil
 }
 
-// maxBatchNames limits the keys of one request together, so that proxies let it pass.
-const maxBatchNames = 1_000_000
+// checkNames refuses keys that one request cannot hold. The coordinator's refusal of that would look like an overload.
+func checkNames(keys []string) error {
+	bytes := 0
+	for _, key := range keys {
+		bytes += len(key)
+	}
+	if len(keys) > coord.MaxReadKeys || bytes > coord.MaxValueBytes {
+		return invalid(false, fmt.Sprintf("there are %d keys with %d bytes, want at most %d with %d bytes",
+			len(keys), bytes, coord.MaxReadKeys, coord.MaxValueBytes))
+	}
+	return nil
+}
 
-// batchRead is the state of one call of GetMany, and the request for its next keys.
+// batchRead is the state of one call of GetMany, and the request for its pending keys.
 type batchRead struct {
 	pending []string
 	values  map[string][]byte
@@ -72,12 +86,9 @@ func (b *batchRead) next(ctx context.Context, c *Client) *Error {
 func (b *batchRead) send(
 	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
 ) error {
-	n := 0
-	for bytes := 0; n < min(len(b.pending), coord.MaxNamedKeys) && bytes < maxBatchNames; n++ {
-		bytes += len(b.pending[n])
-	}
+	n := len(b.pending)
 	response, err := stub.BatchRead(ctx, &coordinatorpb.BatchReadRequest{
-		TenantId: c.tenant, Keys: b.pending[:n], Consistency: string(c.level), MaxResponseBytes: maxMessage,
+		TenantId: c.tenant, Keys: b.pending, Consistency: string(c.level), MaxResponseBytes: maxMessage,
 	}, options...)
 	if err != nil {
 		return err

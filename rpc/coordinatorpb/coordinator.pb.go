@@ -3643,7 +3643,7 @@ type BatchReadRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	TenantId         string                 `protobuf:"bytes,1,opt,name=tenant_id,json=tenantId,proto3" json:"tenant_id,omitempty"`
 	Consistency      string                 `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	Keys             []string               `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`                                                    // 1 to 10000; at quorum, those of one response show one moment
+	Keys             []string               `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`                                                    // 1 to 100000; at quorum, those of one response show one moment
 	MaxResponseBytes int32                  `protobuf:"varint,4,opt,name=max_response_bytes,json=maxResponseBytes,proto3" json:"max_response_bytes,omitempty"` // how large the response may be, if more than 4 MiB
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache

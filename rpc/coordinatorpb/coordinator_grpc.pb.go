@@ -144,7 +144,7 @@ type CoordinatorServiceClient interface {
 	// The limits admit a batch as a whole, and it then runs at the tenant's rate. If that
 	// would exceed the timeout or the quota, they admit or reject each operation.
 	BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error)
-	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
+	// BatchRead reads up to 100000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(ctx context.Context, in *BatchReadRequest, opts ...grpc.CallOption) (*BatchReadResponse, error)
 	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(ctx context.Context, in *ListKeysRequest, opts ...grpc.CallOption) (*ListKeysResponse, error)
@@ -977,7 +977,7 @@ type CoordinatorServiceServer interface {
 	// The limits admit a batch as a whole, and it then runs at the tenant's rate. If that
 	// would exceed the timeout or the quota, they admit or reject each operation.
 	BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error)
-	// BatchRead reads up to 1000 keys of a tenant. Each read succeeds or fails on its own.
+	// BatchRead reads up to 100000 keys of a tenant. Each read succeeds or fails on its own.
 	BatchRead(context.Context, *BatchReadRequest) (*BatchReadResponse, error)
 	// ListKeys lists a page of a tenant's keys, in the order of their bytes.
 	ListKeys(context.Context, *ListKeysRequest) (*ListKeysResponse, error)

@@ -30,6 +30,9 @@ func (g *Gate) ReadsTogether(reads []KeyRequest) bool {
 	return len(reads) > 1 && err == nil && supports != nil && supports(level)
 }
 
+// keysPerTimeout is how many keys must be read together within Options.ReadTimeout. More keys get more time.
+const keysPerTimeout = 10_000
+
 // ReadTogether reads keys of one tenant at one moment, as a listing of their names, until they have maxBytes, or the
 // tenant's rates cannot pay for more in time. The caller has paid an operation for each key. ReadTogether leaves out
 // the keys whose operations will be refused. After a success, the caller must call End.
@@ -41,9 +44,12 @@ func (g *Gate) ReadTogether(ctx context.Context, reads []KeyRequest, maxBytes in
 		Tenant: strings.Clone(reads[0].Tenant), OneMoment: true, Whole: true, Values: true, Metadata: true,
 		MaxBytes: maxBytes,
 	}
+	if reads[0].Raw {
+		req.Database = coord.AllDatabases
+	}
 	scope := g.Checker.scopeOf(ctx, req.Tenant)
 	for i := range reads {
-		if key := reads[i].Key; check.Key(key, false) == nil && scope.permit(ofKeys, key, false) == nil {
+		if key := reads[i].Key; check.Key(key, reads[i].Raw) == nil && scope.permit(ofKeys, key, false) == nil {
 			req.Keys = append(req.Keys, strings.Clone(key))
 		}
 	}
@@ -51,7 +57,8 @@ func (g *Gate) ReadTogether(ctx context.Context, reads []KeyRequest, maxBytes in
 	req.Keys = slices.Compact(req.Keys)
 	req.Limit = len(req.Keys)
 
-	deadline := limit.Within(ctx, g.opts.ReadTimeout)
+	timeouts := 1 + (len(req.Keys)-1)/keysPerTimeout
+	deadline := limit.Within(ctx, time.Duration(timeouts)*g.opts.ReadTimeout)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	t := new(Together)
@@ -84,6 +91,9 @@ func (p *prepaid) Spend(w coord.Work) {
 	w.Names = min(w.Names, int(max(unpaid, 0)))
 	p.Meter.Spend(w)
 }
+
+// Complete reports whether all keys were read.
+func (t *Together) Complete() bool { return t.page.Next == nil }
 
 // End frees the tenant's limits, once all operations have started.
 func (t *Together) End() { t.meter.End(nil) }

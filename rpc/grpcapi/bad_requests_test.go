@@ -317,7 +317,7 @@ func badRequests() []badRequest {
 		m.(*coordinatorpb.BatchWriteRequest).Items = make([]*coordinatorpb.BatchWriteItem, entry.MaxBatchItems+1)
 	})
 	add("too many keys", "BatchRead", invalid, func(m proto.Message) {
-		m.(*coordinatorpb.BatchReadRequest).Keys = make([]string, coord.MaxNamedKeys+1)
+		m.(*coordinatorpb.BatchReadRequest).Keys = make([]string, coord.MaxReadKeys+1)
 	})
 	add("too many operations", "Pipeline", invalid, func(m proto.Message) {
 		m.(*coordinatorpb.PipelineRequest).Operations = make([]*coordinatorpb.PipelineOperation, maxPipelineMessage+1)

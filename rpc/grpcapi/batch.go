@@ -7,6 +7,7 @@ import (
 
 	"github.com/pairdb/coordinator/rpc/coordinatorpb"
 	"github.com/pairdb/coordinator/rpc/entry"
+	"github.com/pairdb/coordinator/rpc/entry/check"
 	"github.com/pairdb/coordinator/rpc/internal/batch"
 )
 
@@ -49,13 +50,18 @@ func (s *service) BatchRead(
 	ctx context.Context, req *coordinatorpb.BatchReadRequest,
 ) (*coordinatorpb.BatchReadResponse, error) {
 	limit := responseLimit(req.MaxResponseBytes)
+	full := &coordinatorpb.BatchReadResult{Status: operationStatus(entry.Explain(batch.ErrFull, ""))}
+	room := limit - len(req.Keys)*sizeInBatch(full)
+	if room < 0 {
+		return nil, check.Invalid("the results of %d keys do not fit into a response of %d bytes; "+
+			"read fewer keys, or set max_response_bytes, and raise the client's limit", len(req.Keys), limit)
+	}
+
 	operations, err := batch.Read(ctx, s.gate, req, limit, limit-responseOverhead, errBatchedValue)
 	if err != nil {
 		return nil, err
 	}
-	full := &coordinatorpb.BatchReadResult{Status: operationStatus(entry.Explain(batch.ErrFull, ""))}
 	resp := &coordinatorpb.BatchReadResponse{Results: make([]*coordinatorpb.BatchReadResult, len(req.Keys))}
-	room := limit - len(req.Keys)*sizeInBatch(full)
 	for i, key := range req.Keys {
 		resp.Results[i] = full
 		if i >= len(operations) {

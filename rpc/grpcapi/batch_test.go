@@ -120,7 +120,7 @@ func TestInvalidBatches(t *testing.T) {
 		"no tenant":      {Items: items(1, 0)},
 		"level":          {TenantId: "t", Consistency: "most", Items: items(1, 0)},
 		"empty":          {TenantId: "t"},
-		"too many":       {TenantId: "t", Items: items(coord.MaxNamedKeys+1, 0)},
+		"too many":       {TenantId: "t", Items: items(coord.MaxReadKeys+1, 0)},
 		"too many bytes": {TenantId: "t", Items: items(6, 1_800_000)},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 // batchRead, batchWrite and their parts only describe the bodies for OpenAPI; see registerRaw.
 type batchRead struct {
-	Keys        []string `json:"keys" nullable:"false" minItems:"1" maxItems:"10000"`
+	Keys        []string `json:"keys" nullable:"false" minItems:"1" maxItems:"100000"`
 	Consistency string   `json:"consistency,omitempty" doc:"one, quorum or all"`
 }
 

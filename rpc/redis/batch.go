@@ -29,10 +29,12 @@ type job struct {
 	command.Task
 	writes bool // writes is set if the command may change keys.
 	// group applies the tenant's limits to a command that runs key by key, and is nil for any other.
-	group   *entry.Group
-	started int          // started counts the command's operations that have started.
-	replies []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
-	done    bool         // done is set when the command has ended, so that Task.Reply is final.
+	group *entry.Group
+	// together, unless nil, has the results of all operations of a command that only reads.
+	together *entry.Together
+	started  int          // started counts the command's operations that have started.
+	replies  []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
+	done     bool         // done is set when the command has ended, so that Task.Reply is final.
 	// cost estimates the CPU work of each of the command's operations, as bytes of arguments to handle.
 	cost int
 	// held is how many bytes the command counts against the tenant's memory limit until its reply is sent.
@@ -144,9 +146,16 @@ func (e *executor) runAlone(j *job) {
 		if ran := e.runAtomically(j); ran {
 			return
 		}
+		if ran := e.readTogether(j); ran {
+			return
+		}
 		j.group = e.admit(j)
 	}
+	e.runSteps(j)
+}
 
+// runSteps runs the operations of a command in rounds, until it is done.
+func (e *executor) runSteps(j *job) {
 	for !j.done {
 		e.round.left.Store(1)
 		e.startSteps(j)
@@ -200,13 +209,18 @@ func (e *executor) admit(j *job) *entry.Group {
 		err = group.Admit(e.ctx)
 	}
 	if err != nil {
-		failure := e.fail(err, readOnly)
-		e.halt.note(failure, j.writes, 0)
-		j.Reply = rejection(failure)
-		j.done = true
+		e.refuse(j, err, readOnly)
 		return nil
 	}
 	return group
+}
+
+// refuse ends a command of which no operation has started.
+func (e *executor) refuse(j *job, err error, readOnly bool) {
+	failure := e.fail(err, readOnly)
+	e.halt.note(failure, j.writes, 0)
+	j.Reply = rejection(failure)
+	j.done = true
 }
 
 func (e *executor) request(key string, op command.KeyOp) entry.KeyRequest {
@@ -223,6 +237,7 @@ func (e *executor) startNext(j *job) {
 	j.started++
 	o := e.newOperation()
 	o.Group = j.group
+	o.Together = j.together
 	e.round.add(runningStep{s, j, o})
 	e.start(o, s.Key, s.Op, j.cost)
 }

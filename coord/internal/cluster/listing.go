@@ -73,6 +73,8 @@ func (s *MemberScan) Claim(claim coord.Claim) { s.claim = claim }
 func (s *MemberScan) askNode(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
 	req.Keys = s.KeysOn(p, req.Keys)
 	switch {
+	case len(req.Keys) > coord.MaxNamedKeys:
+		return s.askForNextKeys(ctx, p, req)
 	case s.Ask != nil:
 		return s.Ask(ctx, p, req)
 	case s.claim.Valid():

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"sort"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ring"
@@ -65,6 +66,24 @@ func (s *MemberScan) KeysOn(p *Peer, all []coord.Position) []coord.Position {
 		return keys
 	}
 	return all
+}
+
+// askForNextKeys gets a page in the order of names, if the node has too many named keys for one request.
+func (s *MemberScan) askForNextKeys(ctx context.Context, p *Peer, req coord.ListRequest) (coord.ScanPage, error) {
+	rest := req.Keys
+	if req.After != nil {
+		passed := sort.Search(len(rest), func(i int) bool { return rest[i].Key > req.After.Key })
+		rest = rest[min(passed, len(rest)-1):] // A request without keys would list all.
+	}
+	req.Keys = rest[:min(len(rest), coord.MaxNamedKeys)]
+
+	page, err := Ask(ctx, s.View, p, req)
+	if page.Next == nil && len(req.Keys) < len(rest) {
+		last := req.Keys[len(req.Keys)-1]
+		last.Keyspace = req.Keyspace
+		page.Next = &last
+	}
+	return page, err
 }
 
 // Suffice reports whether the responses of some nodes are enough for a page.

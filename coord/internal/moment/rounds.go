@@ -339,8 +339,30 @@ func (g *Reading) check(ctx context.Context, p Page) error {
 func (g *Reading) ask(
 	ctx context.Context, node *cluster.Peer, req coord.CheckRequest,
 ) (all coord.CheckResponse, _ error) {
-	req.Keys = g.scan.KeysOn(node, req.Keys)
-	all.At = g.since[slices.Index(g.nodes, node)]
+	req.Since = g.since[slices.Index(g.nodes, node)]
+	keys := g.scan.KeysOn(node, req.Keys)
+	for first := true; first || len(keys) > 0; first = false {
+		req.Keys = keys[:min(len(keys), coord.MaxNamedKeys)]
+		keys = keys[len(req.Keys):]
+		part, err := g.askUntilNow(ctx, node, req)
+		if err != nil {
+			return all, err
+		}
+		if first {
+			all.At = part.At // The next check repeats some changes of the later parts, which is harmless.
+		}
+		all.Changes = append(all.Changes, part.Changes...)
+		all.Visited += part.Visited
+		all.Rest = max(all.Rest, part.Rest)
+	}
+	return all, nil
+}
+
+// askUntilNow repeats a check until the node has no more changes.
+func (g *Reading) askUntilNow(
+	ctx context.Context, node *cluster.Peer, req coord.CheckRequest,
+) (all coord.CheckResponse, _ error) {
+	all.At = req.Since
 	for more := true; more; {
 		req.Since = all.At
 		part, err := cluster.Ask(ctx, g.scan.View, node, req)

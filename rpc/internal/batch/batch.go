@@ -21,7 +21,7 @@ const (
 	MaxBytes     = 10 << 20
 	MaxReadBytes = coord.MaxWholeBytes
 	// MaxReads limits the keys that a batch reads.
-	MaxReads = coord.MaxNamedKeys
+	MaxReads = coord.MaxReadKeys
 )
 
 // A batch read starts with FirstReads concurrent reads, because the values may be large.

@@ -129,11 +129,12 @@ func (t *Table) Overlaps(keyspace string, names coord.Interval) bool {
 // covering returns the earliest claim on an interval that contains a key. The caller holds mu.
 func (t *Table) covering(key *coord.Position, now time.Time) coord.Priority {
 	// No range has these keys. A claim on a transaction record would hold back the commit of the claimant itself.
-	if coord.IsInternalKey(key.Key) || keyname.Database(key.Key) != 0 {
+	if coord.IsInternalKey(key.Key) {
 		return coord.Priority{}
 	}
+	inRanges := keyname.Database(key.Key) == 0
 	for _, i := range t.intervals[key.Keyspace] {
-		if now.Before(i.ends) && i.Contains(key.Key) && (len(i.keys) == 0 || coord.HasKey(i.keys, key.Key)) {
+		if now.Before(i.ends) && i.Contains(key.Key) && ((len(i.keys) == 0 && inRanges) || coord.HasKey(i.keys, key.Key)) {
 			return i.claim
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/keyname"
 	"github.com/pairdb/coordinator/coord/term"
 )
 
@@ -85,7 +86,7 @@ func (l *Log) Check(rows *coord.Rows, since, durable time.Duration) (resp coord.
 // concerns reports whether the key of a change can have one of some rows.
 func (c *Change) concerns(rows *coord.Rows) bool {
 	key := c.Report.Key
-	if !strings.HasPrefix(key, rows.Prefix) {
+	if !strings.HasPrefix(key, rows.Prefix) || (len(rows.Keys) == 0 && keyname.Database(key) != 0) {
 		return false
 	}
 	return rows.Index != 0 || (rows.Bounds(key) && (len(rows.Keys) == 0 || coord.HasKey(rows.Keys, key)))

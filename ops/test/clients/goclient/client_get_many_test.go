@@ -6,9 +6,25 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/support/must"
 	"github.com/pairdb/coordinator/rpc/client"
 )
+
+func TestGetManyRefusesWhatOneRequestCannotRead(t *testing.T) {
+	t.Parallel()
+	inVirtualTime(t, func(t *testing.T, _ *engine, c *client.Client) {
+		for count, nameBytes := range map[int]int{coord.MaxReadKeys + 1: 6, 12_000: coord.MaxKeyBytes} {
+			keys := make([]string, count)
+			for i := range keys {
+				keys[i] = fmt.Sprintf("%0*d", nameBytes, i)
+			}
+			if _, err := c.GetMany(t.Context(), keys); !errors.Is(err, client.ErrInvalidRequest) {
+				t.Errorf("%d keys of %d bytes: %.200v", count, nameBytes, err)
+			}
+		}
+	})
+}
 
 func TestTxGetManySeesStoredValuesAndOwnChangesInOneRequest(t *testing.T) {
 	t.Parallel()

@@ -84,7 +84,7 @@ func TestHTTPRejectsBadBatches(t *testing.T) {
 		s.expect(400, want, httpBatchWrite, body)
 	}
 	s.expect(400, "Idempotency-Key", httpBatchWrite, `{"items":[{"key":"k"}]}`, "Idempotency-Key: whole")
-	s.expect(400, "10001 elements", httpBatchRead, `{"keys":[`+strings.Repeat(`"k",`, 10_000)+`"k"]}`)
+	s.expect(400, "100001 elements", httpBatchRead, `{"keys":[`+strings.Repeat(`"k",`, 100_000)+`"k"]}`)
 	s.expect(200, "KEY_NOT_FOUND", httpBatchRead, `{"keys":[`+strings.Repeat(`"k",`, 9999)+`"k"]}`)
 }
 

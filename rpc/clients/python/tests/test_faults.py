@@ -126,7 +126,7 @@ def test_damaged_value_is_sent_again(connect: Connect, relay: Relay) -> None:
 
 
 def test_batches_fit_a_proxy(connect: Connect, relay: Relay) -> None:
-    connect(relay.address).get_many([f"{i}" + "\x01" * 1000 for i in range(200)])
+    connect(relay.address).delete_many([f"{i}" + "\x01" * 1000 for i in range(200)])
     assert max(map(int, relay.take(rb"Content-Length: (\d+)"))) < 1 << 20
 
 

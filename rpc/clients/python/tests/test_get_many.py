@@ -1,4 +1,4 @@
-"""Reads of several keys in a transaction's function."""
+"""Reads of several keys, also in a transaction's function."""
 
 import asyncio
 from contextlib import suppress
@@ -7,6 +7,11 @@ import pytest
 from conftest import Connect, Relay
 
 from pairdb import AsyncClient, AsyncTransaction, Client, InvalidRequest, Transaction
+
+
+def test_plain_read_is_one_request(connect: Connect, relay: Relay) -> None:
+    assert connect(relay.address).get_many(f"{i:0100}" for i in range(10_001)) == {}
+    assert len(relay.take(rb" /v1/tenants/")) == 1
 
 
 def test_one_request_and_own_changes(blocking: Client, relay: Relay, tenant: str) -> None:

@@ -16,7 +16,6 @@ type Failures = Map<string, PairDBError>;
 // The most keys in one request. With the longest keys, a request of deletions stays below the default limit of nginx.
 const PUTS = 256;
 const DELETES = 500;
-const READS = 10_000;
 /** The bytes of the keys and values in one request, likewise. */
 const MAX_BYTES = 1_000_000;
 /** The bytes of the other fields of an item. */
@@ -24,14 +23,14 @@ const ITEM_BYTES = 200;
 /** The reasons after which other keys may still succeed. */
 const OF_ONE_KEY = ["INVALID_REQUEST", "NOT_COMPARABLE", "NOT_UNIQUE", "QUOTA_EXCEEDED", "OUTCOME_UNKNOWN"] as const;
 
-/** Reads keys in batches, each at one moment. The timeout limits only the time without any progress. */
+/** Reads keys in one request, because two would read two moments. The timeout limits the time without progress. */
 export async function getMany(transport: Transport, given: Iterable<string>, options: KeyOptions) {
   const keys = [...new Set(Array.from(expect("keys", given, ITERABLE), (key) => expect("the key", key)))];
   const { consistency = transport.consistency } = options;
   const found = new Map<string, Entry>();
   let pending = keys;
   while (pending.length > 0) {
-    const batch = take(pending, READS, jsonBytes);
+    const batch = pending;
     const read: Request<string[]>["read"] = (reply, { coordinator }) => {
       const again = new Map<string, PairDBError>();
       readJson<{ results: (Reply & EntryBody)[] }>(reply).results.forEach((result, i) => {
@@ -45,7 +44,7 @@ export async function getMany(transport: Transport, given: Iterable<string>, opt
     };
     const body = JSON.stringify({ consistency, keys: batch });
     const request = { method: "POST" as const, path: "batch/read", subject: batch[0], body, read };
-    pending = [...(await transport.send(request, { ...options, bulk: true })), ...pending.slice(batch.length)];
+    pending = await transport.send(request, { ...options, bulk: true });
   }
   return new Map(keys.filter((key) => found.has(key)).map((key) => [key, found.get(key)!]));
 }

@@ -146,8 +146,8 @@ export class Client implements Disposable {
   }
 
   /**
-   * Reads any number of keys: up to 10,000 keys, 1 MB of names and 32 MiB at one moment, unless the call waits many
-   * seconds for the tenant's rates. The result has no absent keys.
+   * Reads up to 100,000 keys at one moment, and refuses more. Beyond 32 MiB, it reads several such parts, and also if
+   * it waits many seconds for the tenant's rates. The result has no absent keys.
    */
   async getMany(keys: Iterable<string> & object, options: KeyOptions = {}): Promise<Map<string, Entry>> {
     return getMany(this.#transport, keys, checked("get", options));

@@ -4,6 +4,13 @@ import { cluster, proxied } from "./support.js";
 
 const db = cluster.client;
 
+test("getMany is one request, and is refused with too many keys", async () => {
+  const { client, seen } = proxied();
+  const keys = (length: number) => Array.from({ length }, (_, i) => String(i).padStart(100, "0"));
+  assert.deepEqual([(await client.getMany(keys(10_001))).size, seen.length], [0, 1]);
+  await assert.rejects(db.getMany(keys(100_001)), { reason: "INVALID_REQUEST", message: /want at most 100000/ });
+});
+
 test("tx.getMany reads in one request, and sees the function's own changes", async () => {
   await db.putMany({ a: "1", b: "2", c: "3", d: "4" });
   const { client, seen } = proxied();

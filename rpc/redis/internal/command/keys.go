@@ -11,10 +11,10 @@ import (
 
 func keyCommands() []Command {
 	return []Command{
-		allKeys().writes("del", -2, parseDelete).Except(divisible),
-		allKeys().writes("unlink", -2, parseDelete).Except(divisible),
-		allKeys().reads("exists", -2, parseExists).Except(divisible),
-		allKeys().reads("touch", -2, parseExists).Except(divisible),
+		allKeys().writes("del", -2, parseDelete).Except(divisibleWrite),
+		allKeys().writes("unlink", -2, parseDelete).Except(divisibleWrite),
+		allKeys().reads("exists", -2, parseExists).Except(divisibleRead),
+		allKeys().reads("touch", -2, parseExists).Except(divisibleRead),
 		oneKey().reads("type", 2, inspecting(typeOf)),
 		twoKeys().writes("rename", 3, parseRename),
 		twoKeys().writes("renamenx", 3, parseRename),

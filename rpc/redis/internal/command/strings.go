@@ -10,15 +10,18 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/resp"
 )
 
-// divisible is the note in the documentation of the commands that are Task.Divisible, such as MGET.
-const divisible = "Beyond 2,500 keys, or 32 MiB of their values, it runs key by key, and is not atomic."
+// These are the notes in the documentation of the commands that are Task.Divisible.
+const (
+	divisibleWrite = "Beyond 2,500 keys, or 32 MiB of their values, it runs key by key, and is not atomic."
+	divisibleRead  = "It takes up to 100,000 keys. Beyond 32 MiB of values, it runs key by key, and is not atomic."
+)
 
 func stringCommands() []Command {
 	const digests = "There is no `IFDEQ` or `IFDNE`."
 	pairs := Keys{First: 1, Last: -1, Paired: true}
 	return []Command{
 		oneKey().reads("get", 2, keyOnly(&Read{Run: get})),
-		allKeys().reads("mget", -2, parseMGet).Except(divisible),
+		allKeys().reads("mget", -2, parseMGet).Except(divisibleRead),
 		oneKey().writes("getex", -2, parseGetEX),
 		oneKey().writes("getdel", 2, keyOnly(&Update{Run: getDel, SkipQuota: true})),
 		oneKey().writes("delex", -2, parseDelEX).Except(digests),

@@ -18,16 +18,15 @@ from ._listing import keys as list_keys
 from ._session import Session, backoff, slack
 
 _MAX_ITEMS = 1000
-_MAX_READS = 10_000
 _MAX_BYTES = 1_000_000  # nginx refuses a body above 1 MiB by default.
 
 
 async def get_many(session: Session, keys: Iterable[str], *, timeout: Duration | None = None) -> dict[str, Entry]:
     """Return the entries of those keys that have a value, as they were at one moment.
 
-    Beyond 10,000 keys, 1 MB of names or 32 MiB, the call reads several such parts, and also if it waits many seconds
-    for the tenant's rates. At another level than quorum, each key is read on its own. Raises ManyError if some keys
-    fail.
+    More than 100,000 keys are refused. Beyond 32 MiB, the call reads several such parts, and also if it waits many
+    seconds for the tenant's rates. At another level than quorum, each key is read on its own. Raises ManyError if some
+    keys fail.
     """
     return await _run(session, {key: key for key in keys}, partial(decode_entry, session.codec), session.due(timeout))
 
@@ -130,7 +129,7 @@ async def _run(
     failed: dict[str, PairDBError] = {}
     doubted: set[str] = set()
     sent: dict[str, bytes] = {}
-    path, field, most = ("batch/write", b"items", _MAX_ITEMS) if identify else ("batch/read", b"keys", _MAX_READS)
+    path, field = ("batch/write", b"items") if identify else ("batch/read", b"keys")
     level = to_json(session.consistency or "")
     last_start, fruitless = due - slack(due), 0
     while pending:
@@ -138,7 +137,8 @@ async def _run(
         # an old one makes a write dearer. An item that was sent before must keep its own.
         identity = identify() if identify else {}
         encoded = ((key, sent.get(key) or _encode(item, identity)) for key, item in pending.items())
-        batch = next(split(encoded, most, _MAX_BYTES))
+        # Two requests would read two moments.
+        batch = next(split(encoded, _MAX_ITEMS, _MAX_BYTES)) if identify else dict(encoded)
         sent |= batch
         body = b'{"%b":[%b],"consistency":%b}' % (field, b",".join(batch.values()), level)
         request = Request("POST", path, body=body, subject=next(iter(batch)), writes=bool(identify))
