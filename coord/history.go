@@ -82,6 +82,17 @@ func (h *Head) LastUnconditional() Ballot {
 	return plain
 }
 
+// SkipsChange reports whether the value may have had another content between an earlier version and h.
+func (h *Head) SkipsChange(earlier *Head) bool {
+	plain, updates := h.plain()
+	earlierPlain, earlierUpdates := earlier.plain()
+	since := len(updates)
+	if len(earlierUpdates) > 0 {
+		since = slices.Index(updates, earlierUpdates[0])
+	}
+	return plain != earlierPlain || since < 0 || since > 1
+}
+
 // Conditional reports whether a version comes from a conditional operation. A History alone does not tell, because
 // an unconditional write whose Expires is before Timestamp has a History too.
 func (h *Head) Conditional() bool { return h.History != nil && h.History.Plain != h.Ballot() }

@@ -118,7 +118,7 @@ type RowReport struct {
 	Position
 	Touched bool // Touched is set if one of the rows was written or removed, by more than a lock or a new ballot.
 	Again   bool // Again is set if the key has changed once more since then.
-	// BrokeLock is set if an unconditional write has replaced a lock. Nobody can tell what the lock stood for.
+	// BrokeLock is set if another write than its unlock has replaced a lock. The node cannot tell what that stood for.
 	BrokeLock bool
 
 	HasRow   bool // HasRow is set if the present version has one of the rows.

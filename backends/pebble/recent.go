@@ -45,7 +45,7 @@ func recentChange(ch *change) (logged recent.Change, matters bool) {
 	after := &ch.after.head
 	report := coord.RowReport{Position: *key, Change: after.Change()}
 	report.Touched = !ch.exists() || report.Change != before.Change() || after.Stripped != before.Stripped
-	report.BrokeLock = before.Lock != nil && after.LastUnconditional() != before.LastUnconditional()
+	report.BrokeLock = before.Lock != nil && after.SkipsChange(before)
 	if after.Stripped {
 		report.Ended = after.Expires
 	}

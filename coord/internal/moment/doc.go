@@ -28,7 +28,8 @@
 //     would log its next change.
 //  8. The page is final after a clean round without locks. Otherwise it waits for that round's locks, and needs one
 //     more clean round. The locks of that one do not matter, so transactions elsewhere in the prefix cannot starve a
-//     page. A plain write that replaces a lock hides what the transaction did to the key, and so counts as a change.
+//     page. A later write that replaces a lock hides what the transaction did to the key, and so counts as a change.
+//     No conditional write shares the version of an unlock.
 //  9. From the fifth round on, the page claims its names, which for an index is the prefix. If they were claimed a
 //     moment ago, it first lets the writers have their turn, and so do all other pages. One claim then serves them all.
 //     A claim survives a new scan, unless that is long.

@@ -146,7 +146,7 @@ func (u *Update) needsValue() bool {
 func (u *Update) choose(found *coord.Version, ballot coord.Ballot) (next coord.Version, how choice) {
 	wall := u.proposer.hlc.wall()
 	proposal := coord.Head{Timestamp: ballot.Timestamp, Writer: ballot.Writer}
-	b := batch{state: u.stateOf(found, wall), wall: wall, nextChange: proposal.Change()}
+	b := batch{state: u.stateOf(found, wall), wall: wall, nextChange: proposal.Change(), lock: found.Lock}
 	b.state.Ballot = ballot
 	u.evaluation = evaluation{results: make([]coord.UpdateResult, len(u.requests))}
 	for i, request := range u.requests {
@@ -180,6 +180,7 @@ type batch struct {
 	state      coord.State    // state is the key as the next function sees it.
 	wall       time.Time      // wall is the time that all functions see.
 	nextChange coord.ChangeID // nextChange is the id that the next change of the value gets.
+	lock       *coord.Lock    // lock is that of the version that the batch has found.
 	changed    bool           // changed is set once a function has changed the value.
 	name       coord.Ballot   // name is the coord.Mutation.Name of the last change.
 }
@@ -219,6 +220,10 @@ func (u *Update) evaluate(request *UpdateRequest, b *batch) coord.UpdateResult {
 			result.Lock = b.state.Lock.ID
 		}
 		return result
+	}
+	// A page that waits for the lock must learn what its transaction has stored. So that needs a version of its own.
+	if b.changed && b.lock != nil && !request.Request.Locking {
+		return coord.UpdateResult{Blocked: true, Lock: b.lock.ID}
 	}
 
 	// A client that has left may have been told "not applied", so its change must not be proposed.

@@ -192,29 +192,65 @@ var lockComesAfterTheScan = onTwoNodes(func(c *cluster.Cluster, x, y lone) {
 
 func TestQuery_LockAfterTheScanIsAwaited(t *testing.T) { lockComesAfterTheScan.run(t) }
 
-// x has entered the range under a lock. While the page waits for that, y does so too, and a put then takes x out.
-var putReplacesAwaitedLock = onTwoNodes(func(c *cluster.Cluster, x, y lone) {
-	commitAndDie(c, cluster.Values{x.key: inside}, x.node.ID)
-	replaced := make(chan struct{})
-	replace := first(func() {
-		defer close(replaced)
-		y.node.Intercept(withoutUnlocks(y.node))
-		// This transaction must share no key with the first one, which it would otherwise finish.
-		enter := func(cluster.Values) cluster.Values { return cluster.Values{y.key: inside} }
-		req := cluster.Transaction([]string{"other"}, []string{y.key}, enter)
-		_, err := c.Engine().Transactions.Transact(c.Context(), coord.Free{}, req)
-		c.Must(err)
-		x.set(outside)
+// x has entered the range under a lock. While the page waits for that, y does so too, and x is then taken out.
+func replacingAwaitedLock(takeOut func(c *cluster.Cluster, x lone)) scenario {
+	return onTwoNodes(func(c *cluster.Cluster, x, y lone) {
+		commitAndDie(c, cluster.Values{x.key: inside}, x.node.ID)
+		c.AddCoordinator(nil) // The page's coordinator is busy with x.
+		replaced := make(chan struct{})
+		replace := first(func() {
+			defer close(replaced)
+			y.node.Intercept(withoutUnlocks(y.node))
+			// This transaction must share no key with the first one, which it would otherwise finish.
+			enter := func(cluster.Values) cluster.Values { return cluster.Values{y.key: inside} }
+			req := cluster.Transaction([]string{"other"}, []string{y.key}, enter)
+			_, err := c.Engine().Transactions.Transact(c.Context(), coord.Free{}, req)
+			c.Must(err)
+			x.node.Intercept(x.node.Store())
+			takeOut(c, x)
+		})
+		x.node.Intercept(hooked{Replica: x.node.Store(), key: x.key, read: func(serve func()) {
+			replace()
+			<-replaced
+			serve()
+		}})
+		expectMoment(c, where(inside), []string{x.key}, []string{x.key, y.key}, []string{y.key})
 	})
-	x.node.Intercept(hooked{Replica: x.node.Store(), key: x.key, read: func(serve func()) {
-		replace()
-		<-replaced
-		serve()
-	}})
-	expectMoment(c, where(inside), []string{x.key}, []string{x.key, y.key}, []string{y.key})
-})
+}
+
+var putReplacesAwaitedLock = replacingAwaitedLock(func(_ *cluster.Cluster, x lone) { x.set(outside) })
 
 func TestQuery_PutThatReplacesALockIsAChange(t *testing.T) { putReplacesAwaitedLock.run(t) }
+
+// The unlock and a conditional write wait together behind another request for the key.
+func TestQuery_ConditionalWriteDoesNotHideAnUnlock(t *testing.T) {
+	replacingAwaitedLock(func(c *cluster.Cluster, x lone) {
+		e := c.Coordinators[len(c.Coordinators)-1].Engine()
+		request := func(change coord.Mutation) coord.UpdateRequest {
+			update := func(coord.State, time.Time) (coord.Mutation, any) { return change, nil }
+			return coord.UpdateRequest{Tenant: cluster.Tenant, Key: x.key, Locking: change.Unlock, Update: update}
+		}
+		unlock := coord.Mutation{Kind: coord.MutationSet, Value: []byte(inside), Unlock: true}
+		for _, change := range []coord.Mutation{{}, unlock} {
+			e.KV.StartUpdate(c.Context(), coord.Free{}, request(change), func(coord.UpdateResult, error) {})
+		}
+		leave := coord.Mutation{Kind: coord.MutationSet, Value: []byte(outside)}
+		_, err := e.Writes.Update(c.Context(), coord.Free{}, request(leave))
+		c.Must(err)
+	}).run(t)
+}
+
+// The node misses the unlock, and gets the conditional write that follows it.
+func TestQuery_UnlockThatANodeHasMissedIsAChange(t *testing.T) {
+	replacingAwaitedLock(func(c *cluster.Cluster, x lone) {
+		locked := x.node.Head(x.key)
+		unlocked := foreignVersion(time.Now(), 0, inside)
+		unlocked.History = locked.Changed(unlocked.Ballot(), 0)
+		left := foreignVersion(time.Now(), 1, outside)
+		left.History = unlocked.Changed(left.Ballot(), 0)
+		storeOn(c, x.key, left, x.node.ID)
+	}).run(t)
+}
 
 // One replica lacks the key because it is late, and one because it has the start of a write that fails.
 var thirdReplicaIsAsked = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
