@@ -41,15 +41,16 @@ var lockScenarios = []scenario{
 		w.a.mustTransact(locking("x", "new"))
 		expect(w, "the keys", describe(), before)
 	}},
-	{"a batch sees its own unlock", finds(mutant.BatchHidesLock), func(w *world) {
+	{"a batch sees its own unlock of an unchanged key", finds(mutant.BatchHidesLock), func(w *world) {
 		var held *rule
-		w.a.mustTransact(afterCheck(transfer(), func() { held = occupy(w, "x") }))
+		req := cluster.Transaction(nil, []string{"x", "y"}, func(values) values { return values{"y": "new"} })
+		w.a.mustTransact(afterCheck(req, func() { held = occupy(w, "x") }))
 		updated := start(w, func() error { return w.a.update(appending("x")) })
 		time.Sleep(moment)
 		held.lift()
 		w.Must(updated())
 		expect(w, "waits, of the operation before the unlock", w.a.stats().Waits, 1)
-		w.expectValues(values{"x": "9+"})
+		w.expectValues(values{"x": "10+"})
 	}},
 	{"a batch with a change and a lock is an attempt", finds(mutant.BatchIsNoAttempt), func(w *world) {
 		held := occupy(w, "x")
