@@ -35,11 +35,10 @@ idempotency "redis" { address = %q }
 	}
 	for _, step := range []struct {
 		maxMemory, begins, state string
-		code                     int
 		verdict, up              float64
 	}{
-		{"1", "FAILING: Redis (idempotency store) refuses writes.", "failing", 1, 2, 0},
-		{"0", well, state, 0, severity, 1},
+		{"1", "DEGRADED: Redis (idempotency store) refuses writes.", "degraded", 1, 0},
+		{"0", well, state, severity, 1},
 	} {
 		if _, err := redis.Do(t.Context(), "config", "set", "maxmemory", step.maxMemory); err != nil {
 			t.Fatal(err)
@@ -50,7 +49,7 @@ idempotency "redis" { address = %q }
 			ready, page := harness.HTTPGet(t, "http://"+c.Ops+"/health/ready")
 			verdict := harness.Metric(t, c, "coordinator_verdict")
 			up := harness.Metric(t, c, `coordinator_dependency_up{dependency="idempotency"}`)
-			if !strings.HasPrefix(out, step.begins) || code != step.code || codeOfJSON != code ||
+			if !strings.HasPrefix(out, step.begins) || code != 0 || codeOfJSON != code ||
 				!strings.Contains(asJSON, `"state": "`+step.state) ||
 				ready != 200 || !strings.Contains(page, `"verdict":{"state":"`+step.state) ||
 				verdict != step.verdict || up != step.up {
