@@ -134,7 +134,8 @@ func (t *Table) covering(key *coord.Position, now time.Time) coord.Priority {
 	}
 	inRanges := keyname.Database(key.Key) == 0
 	for _, i := range t.intervals[key.Keyspace] {
-		if now.Before(i.ends) && i.Contains(key.Key) && ((len(i.keys) == 0 && inRanges) || coord.HasKey(i.keys, key.Key)) {
+		selects := (len(i.keys) == 0 && inRanges) || coord.HasKey(i.keys, key.Key)
+		if selects && now.Before(i.ends) && i.Contains(key.Key) {
 			return i.claim
 		}
 	}
