@@ -141,7 +141,7 @@ maintenance { bytes_per_second = 4000 }
 	if err := redis.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	verdict(t, ctx, "bad", "Redis (idempotency store) does not respond.")
+	verdict(t, ctx, "warn", "Redis (idempotency store) does not respond.")
 	inspect(t, ctx, "redis-down")
 	if err := redis.Restart(); err != nil {
 		t.Fatal(err)
