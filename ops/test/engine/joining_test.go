@@ -63,12 +63,12 @@ var joiningScenarios = []scenario{
 		w.expectFailure("the transfer", err, coord.ErrTenantNotFound, coord.NotApplied)
 	}},
 	{"a conditional write does not join an unlock", finds(mutant.AnyoneJoins), func(w *world) {
-		overtakeUnlock(w)
+		overtakeUnlock(w, keepingX()) // After a change of x, the write would wait in any case.
 		w.Must(w.a.update(appending("x")))
 		w.expectValues(values{"x": "100+"})
 	}},
 	{"a lock that joins an unlock misses a write, but the check does not", finds(mutant.TrustsLocks), func(w *world) {
-		overtakeUnlock(w)
+		overtakeUnlock(w, transfer())
 		stale := w.a.count(func(c *coord.Call) bool { return c.Version.Lock != nil && string(c.Version.Value) == "9" })
 		expect(w, "x", w.a.mustTransact(transfer())["x"], "100")
 		expect(w, "proposals of the change together with the next lock", stale.calls.Load(), 3)
@@ -99,10 +99,10 @@ var joiningScenarios = []scenario{
 
 func firstRecord() string { return coord.RecordKey("c1/0") }
 
-// overtakeUnlock commits a transfer, and writes 100 to x while the promises for the unlock of x are on their way back.
-func overtakeUnlock(w *world) {
+// overtakeUnlock commits a request, and writes 100 to x while the promises for the unlock of x are on their way back.
+func overtakeUnlock(w *world, req coord.TransactionRequest) {
 	var promises *rule
-	w.a.mustTransact(afterCheck(transfer(), func() { promises = w.a.holdResponses(on("x", coord.CallPrepare)) }))
+	w.a.mustTransact(afterCheck(req, func() { promises = w.a.holdResponses(on("x", coord.CallPrepare)) }))
 	promises.await()
 	w.b.put("x", "100")
 	time.AfterFunc(time.Millisecond, promises.lift)

@@ -15,6 +15,11 @@ func locking(keys ...string) coord.TransactionRequest {
 	return cluster.Transaction(nil, keys, func(values) values { return nil })
 }
 
+// keepingX locks x and y, and changes only y.
+func keepingX() coord.TransactionRequest {
+	return cluster.Transaction(nil, []string{"x", "y"}, func(values) values { return values{"y": "new"} })
+}
+
 // occupy starts an operation that holds up the queue of a key at a, so that the next ones form a batch.
 func occupy(w *world, key string) *rule {
 	held := w.a.hold(on(key, coord.CallPrepare))
@@ -43,8 +48,7 @@ var lockScenarios = []scenario{
 	}},
 	{"a batch sees its own unlock of an unchanged key", finds(mutant.BatchHidesLock), func(w *world) {
 		var held *rule
-		req := cluster.Transaction(nil, []string{"x", "y"}, func(values) values { return values{"y": "new"} })
-		w.a.mustTransact(afterCheck(req, func() { held = occupy(w, "x") }))
+		w.a.mustTransact(afterCheck(keepingX(), func() { held = occupy(w, "x") }))
 		updated := start(w, func() error { return w.a.update(appending("x")) })
 		time.Sleep(moment)
 		held.lift()
