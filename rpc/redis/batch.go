@@ -32,9 +32,11 @@ type job struct {
 	group *entry.Group
 	// together, unless nil, has the results of all operations of a command that only reads.
 	together *entry.Together
-	started  int          // started counts the command's operations that have started.
-	replies  []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
-	done     bool         // done is set when the command has ended, so that Task.Reply is final.
+	// refusal is the last failure of one of the operations, or nil.
+	refusal *entry.Failure
+	started int          // started counts the command's operations that have started.
+	replies []resp.Reply // replies collects the replies of the command's operations, which Task.Join combines.
+	done    bool         // done is set when the command has ended, so that Task.Reply is final.
 	// cost estimates the CPU work of each of the command's operations, as bytes of arguments to handle.
 	cost int
 	// held is how many bytes the command counts against the tenant's memory limit until its reply is sent.
@@ -296,13 +298,15 @@ func (e *executor) finishRound(j *job) {
 			if more := size - len(s.operation.Read.Value); e.memory.HasRoom(built + more) {
 				built += more
 			} else {
-				reply = rejection(e.fail(limit.ErrNoMemory, true))
+				j.refusal = e.fail(limit.ErrNoMemory, true)
+				reply = rejection(j.refusal)
 				size = 0
 			}
 		}
 		e.chargeReply(size, len(s.operation.Read.Value))
 		if s.failed() {
 			e.halt.note(s.operation.Failure, j.writes, time.Since(s.operation.Began))
+			j.refusal = s.operation.Failure
 		}
 		s.deliver(reply)
 		bytes += size
@@ -332,6 +336,8 @@ func (j *job) conclude() {
 	var failure *entry.Failure
 	if j.group != nil {
 		failure = j.group.Failure()
+	} else if j.together != nil {
+		failure = j.refusal // EXISTS would count the key as absent.
 	}
 	switch {
 	case failure != nil:
