@@ -21,6 +21,9 @@ type ResponseEntry struct {
 	Value []byte
 }
 
+// UnnamedStore is the ID of the previous store if the cluster had not named its store before the nodes began to decide.
+const UnnamedStore = "unnamed"
+
 // NodesDecide reports whether the storage nodes have the deciding record of every request, whichever store is
 // configured. Before that, the store that Topology.Idempotency names decides, and Responses is not used.
 func (t *Topology) NodesDecide() bool { return t.ClusterVersion() >= ClusterVersion9 }

@@ -159,6 +159,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		WriteTimeout: o.WriteTimeout, DefaultLevel: o.DefaultLevel, IdempotencyTTL: o.IdempotencyTTL,
 	}
 	if o.Responses != nil {
+		c.Writes.Place = o.IdempotencyPlace
 		c.Writes.Responses = response.New(response.Options{
 			Store: o.Responses, Acquire: c.Idempotency.Retire, Report: state.Report,
 		})

@@ -134,7 +134,7 @@ func (s Stores) letNodesDecide(_ context.Context, next *coord.Topology) error {
 			coord.ErrUpgradeBlocked, s.PreviousPlace)
 	}
 
-	unnamed := coord.StoreName{ID: "unnamed", Place: "the configured store"}
+	unnamed := coord.StoreName{ID: coord.UnnamedStore, Place: "the configured store"}
 	names.Previous = cmp.Or(names.Previous, names.Current, unnamed)
 	names.Remaining = max(names.Remaining, s.Overlap)
 	names.Current = coord.StoreName{ID: coord.ClusterStore, Place: coord.ClusterStore}

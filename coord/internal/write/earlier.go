@@ -2,10 +2,12 @@ package write
 
 import (
 	"context"
+	"encoding/hex"
 	"fmt"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/idempotency"
+	"github.com/pairdb/coordinator/coord/internal/storename"
 )
 
 // Before coord.ClusterVersion9, a store has decided the requests. For one TTL after the upgrade, a write therefore may
@@ -51,7 +53,8 @@ func (c *call) earlierName() string {
 
 // findEarlier returns the request's record in the configured store or in Postgres, or the zero record.
 func (c *call) findEarlier(ctx context.Context) (record coord.IdempotencyRecord, err error) {
-	if c.x.Responses != nil {
+	err = c.x.checkEarlierStore(ctx)
+	if err == nil && c.x.Responses != nil {
 		record, err = c.x.Responses.Get(ctx, c.earlierName())
 	}
 	inPostgres := c.x.Former != nil && c.x.topology().Idempotency.Previous.ID == coord.FormerStore
@@ -63,6 +66,31 @@ func (c *call) findEarlier(ctx context.Context) (record coord.IdempotencyRecord,
 			"or give them up with: coordinator idempotency switch -discard-records", err)
 	}
 	return record, nil
+}
+
+// checkEarlierStore fails if only the previous store has some records, and the configuration has another one or none.
+// That one would pass every retry for a new request.
+func (x *Writer) checkEarlierStore(ctx context.Context) error {
+	t := x.topology()
+	previous := t.Idempotency.Previous
+	if !t.Idempotency.Uncopied || previous.ID == coord.FormerStore || previous.ID == coord.UnnamedStore {
+		return nil
+	}
+	missing := fmt.Errorf("%w: the configuration lacks %s", coord.ErrIdempotencyUnavailable, previous.Place)
+	if x.Responses == nil {
+		return missing
+	}
+	if x.Place == previous.Place {
+		return nil
+	}
+
+	// A store knows its name at every address.
+	key := idempotency.Hash(new(storename.NameKey(t)))
+	name, err := x.Responses.Get(ctx, string(key[:]))
+	if err == nil && hex.EncodeToString(name.Attempt[:]) != previous.ID {
+		return missing
+	}
+	return err
 }
 
 // foundEarlier continues the call with the record that the request has left in a store, or with the zero record.

@@ -38,6 +38,7 @@ type Writer struct {
 	Unique       *unique.Enforcer // Unique runs a write that must be a transaction.
 	Records      *receipt.Store
 	Responses    *response.Cache     // Responses is nil without a store.
+	Place        string              // Place is that of the store (see coord.StoreName).
 	Former       coord.FormerRecords // Former is nil unless the metadata store is Postgres.
 	Stores       kv.Records          // Stores has the records that say which way a request has taken.
 

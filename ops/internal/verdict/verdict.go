@@ -216,8 +216,8 @@ func (j *judgement) judgeProcess() {
 				CheckStore, product, reason)
 			return
 		case d.Name == "idempotency" && coord.ClusterVersionOf(j.Status.Epoch) >= coord.ClusterVersion9:
-			j.add(Degraded, what,
-				"Writes with an idempotency key can fail at the consistency level one. All other requests work.",
+			j.add(Degraded, what, "Writes with an idempotency key can fail at the consistency level one, "+
+				"or within one ttl of an upgrade. All other requests work.",
 				CheckStore, product, reason)
 		case d.Name == "idempotency":
 			j.add(Failing, what, "Writes with an idempotency key are rejected. All other requests work.",

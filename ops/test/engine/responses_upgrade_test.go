@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/engine"
 	"github.com/pairdb/coordinator/coord/idempotency"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/mutant"
@@ -91,6 +92,21 @@ var fenceScenarios = []scenario{
 		w.Must(err)
 		w.writeAndReplace(appendAt, "x", coord.Quorum)
 	}},
+	{"a write needs the very store whose records have no copies" + beforeUpgrade, nil, func(w *world) {
+		w.leftVersion7(time.Second)
+		w.FinishUpgrade()
+		fails := func(what string, configure func(*engine.Options)) {
+			_, err := appendAt(&side{w: w, Coordinator: w.AddCoordinator(configure)}, "x", coord.Quorum)
+			w.expectFailure(what, err, coord.ErrIdempotencyUnavailable, coord.NotApplied)
+		}
+		elsewhere := func(o *engine.Options) { o.IdempotencyPlace = "another address" }
+		fails("without a store", func(o *engine.Options) { o.Responses = nil })
+		fails("with another store", elsewhere)
+
+		w.copyRecord(coord.IdempotentRequest{Key: "name", IdempotencyKey: w.Topology().Cluster})
+		_, err := appendAt(&side{w: w, Coordinator: w.AddCoordinator(elsewhere)}, "x", coord.Quorum)
+		w.Must(err)
+	}},
 	{"a retry finds its receipt without its seal" + beforeUpgrade, nil, func(w *world) {
 		w.KeepFirstTermFormat()
 		w.declare()
@@ -119,7 +135,10 @@ func (w *world) leftVersion7(ago time.Duration) {
 func (w *world) handOver(key string) {
 	tenant, err := w.a.Engine().Tenants.Resolve(w.Context(), cluster.Tenant)
 	w.Must(err)
-	request := coord.IdempotentRequest{Tenant: tenant.Keyspace, Key: key, IdempotencyKey: "once"}
+	w.copyRecord(coord.IdempotentRequest{Tenant: tenant.Keyspace, Key: key, IdempotencyKey: "once"})
+}
+
+func (w *world) copyRecord(request coord.IdempotentRequest) {
 	record, err := w.Records().Reserve(w.Context(), request, coord.Fingerprint{}, coord.AttemptID{1}, time.Second)
 	w.Must(err)
 	name := idempotency.Hash(&request)

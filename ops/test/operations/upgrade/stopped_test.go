@@ -28,9 +28,14 @@ func TestUpgradeOfAStoppedCluster(t *testing.T) {
 	if *oldProgram == "" {
 		t.Skip("needs -upgrade.old")
 	}
-	oldConfig := harness.QuickTimeouts + slowCopies + `idempotency "` + *oldRecords + `" {}`
+	newConfig := harness.QuickTimeouts + `idempotency "` + *oldRecords + `" {}` + "\n"
+	oldConfig := newConfig + slowCopies
+	coordinators := 2
+	if *oldRecords == "badger" {
+		coordinators = 1 // Each would have its own store.
+	}
 	c := harness.StartCluster(t, harness.Shape{
-		Coordinators: 2, Nodes: 3, Join: true, Pool: 4, NoTLS: true, NoTokens: true,
+		Coordinators: coordinators, Nodes: 3, Join: true, Pool: 4, NoTLS: true, NoTokens: true,
 		Config: oldConfig, Program: *oldProgram,
 	})
 	store(t, c.Endpoint)
@@ -55,7 +60,7 @@ func TestUpgradeOfAStoppedCluster(t *testing.T) {
 	}
 	l.Await(100, time.Minute)
 
-	replace(harness.Program(), harness.QuickTimeouts)
+	replace(harness.Program(), newConfig)
 	c.Await("Every process supports", "upgrade", "status")
 	c.Expect(1, "serves no keys", "status")
 	replace(*oldProgram, oldConfig)
@@ -64,7 +69,7 @@ func TestUpgradeOfAStoppedCluster(t *testing.T) {
 	c.AddNode("storage-4").Start()
 	migration := awaitCopy(c)
 	l.Await(20, time.Minute)
-	replace(harness.Program(), harness.QuickTimeouts)
+	replace(harness.Program(), newConfig)
 	finish(c, c.Coordinators[0])
 	checkStored(t, c.Client(client.Options{}), true)
 
