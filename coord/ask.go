@@ -84,13 +84,13 @@ func FencingOf(req NodeRequest) Fencing {
 		return Fencing{} // They are how a coordinator learns that its ring, or the disk, is outdated.
 	case ClearRequest, RaiseGenerationRequest:
 		return Fencing{} // They end a disk's time as an outdated copy, and have the generation as an argument.
-	case ReleaseRequest, CloseSnapshotRequest, EndClaimsRequest:
+	case ReleaseRequest, CloseSnapshotRequest, EndClaimsRequest, EndWalkRequest:
 		return Fencing{} // They free what an earlier request has taken, whatever has changed since.
 	case SizesRequest, StripRequest:
 		return Fencing{} // They are no vote, and change no version.
 	case HideRequest:
 		return Fencing{} // A settled version stays settled, under every ring and on every disk.
-	case SnapshotRequest:
+	case SnapshotRequest, WalkRequest:
 		return Fencing{Generation: true} // A snapshot keeps its keys when the ring changes.
 	case ChangesRequest:
 		return Fencing{Generation: true} // A watch reads a former replica's log to its end, which names the epoch.

@@ -43,6 +43,16 @@ type QueryRequest struct {
 	// Loop promises that the caller follows all cursors, also those of QueryPage.Rest. It then meets each key exactly
 	// once that matches throughout. With a cursor that Collects, Limit is that of the remaining loop.
 	Loop bool
+
+	Include *Inclusion // Include is nil unless the page refers to further keys.
+}
+
+// Inclusion reads the keys to which a page refers, at the page's moment.
+type Inclusion struct {
+	Prefixes []string // Each of those keys has one of the prefixes.
+	// Follow reads the keys of a page, and must return the errors of list. The engine calls it again, with another
+	// page, if a key has changed meanwhile. Each request needs KeysRequest.Keys, and fewer than MaxNamedKeys.
+	Follow func(page *QueryPage, list func(KeysRequest) (KeysPage, error)) error
 }
 
 // MaxCandidates limits QueryRequest.Candidates.

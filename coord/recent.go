@@ -23,6 +23,8 @@ type Rows struct {
 	// Start is the name of the lowest row, and End the name above the highest. An empty End means no limit.
 	Start, End string
 	Keys       []Position // Keys means the same as in ListRequest.
+	// AllDatabases includes the names of all Redis databases, as if Keys named them. Only a reading knows it.
+	AllDatabases bool
 }
 
 // Rows returns the rows that a listing by name has passed when it stops after a position, or at its end if that is nil.

@@ -65,6 +65,17 @@ func (n *Node) serve(ctx context.Context, h coord.Header, req coord.NodeRequest)
 	case coord.RaiseGenerationRequest:
 		return n.raiseGeneration(ctx, req)
 
+	// Readings.
+	case coord.ReportRequest:
+		return n.report(ctx, h, &req)
+	case coord.DoubtRequest:
+		return n.doubt(ctx, h, &req)
+	case coord.WalkRequest:
+		return n.walkOn(ctx, h, &req)
+	case coord.EndWalkRequest:
+		n.views.end(req.Snapshot)
+		return coord.Done{}, nil
+
 	// Listings and watches.
 	case coord.ListRequest:
 		return n.list(ctx, h, &req, coord.Claim{})

@@ -8,6 +8,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/hashtree"
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/recent"
+	"github.com/pairdb/coordinator/backends/pebble/internal/reporting"
 	"github.com/pairdb/coordinator/backends/pebble/internal/resident"
 	"github.com/pairdb/coordinator/backends/pebble/internal/scanslots"
 	"github.com/pairdb/coordinator/backends/pebble/internal/secondary"
@@ -82,6 +83,8 @@ func (n *Node) assembleDerived(m memory) {
 		warn: n.warn, unbuilt: jobs.NewSignal(),
 	}
 	n.recent = &recentRows{Log: recent.New(int(m.recent)), records: n.records}
+	n.reports = &reportLog{Log: reporting.New(int(m.recent), o.Wall), secondary: n.secondary}
+	n.views = newViews(n.records)
 }
 
 func (n *Node) assembleSection() {
@@ -145,7 +148,7 @@ func (n *Node) assembleCalls(m memory) {
 		records: n.records, epoch: n.epoch, catalog: n.catalog, horizon: n.horizon, promises: n.promises,
 		lowWaterMarks: n.lowWaterMarks, pins: n.pins, claims: &n.claims, space: n.space, checker: n.section.checker,
 		read: n.readers.read, wall: n.opts.Wall, maxClockOffset: n.opts.MaxClockOffset,
-		multiKey: n.multiKey, byKey: map[coord.Position]int{},
+		multiKey: n.multiKey, reports: n.reports, byKey: map[coord.Position]int{},
 	}
 	n.committer = &committer{
 		queue: n.calls.writes, maxBytes: int64(m.memTable / 4), section: n.section, batch: batch, epoch: n.epoch,

@@ -25,6 +25,7 @@ type batch struct {
 	lowWaterMarks *lowWaterMarks
 	pins          *pins
 	claims        *claims.Table
+	reports       *reportLog
 	space         *space.Monitor
 	checker       *checker
 	read          func(*coord.Call)
@@ -158,6 +159,9 @@ func (b *batch) decide(w *writer, call *coord.Call, wall time.Time) error {
 		changesKey, err = b.accept(w, call, &key, state, wall)
 		if err != nil {
 			return err
+		}
+		if !changesKey {
+			b.reports.pass(w, current, &call.Version, parsedOf(call))
 		}
 	}
 
@@ -368,7 +372,9 @@ func (b *batch) stage(w *writer, call *coord.Call, state keyState, wall time.Tim
 // The result is its index in w.changes.
 func (b *batch) put(w *writer, ch *change, state keyState) int {
 	if state.staged {
-		w.changes[state.change] = *ch
+		earlier := &w.changes[state.change]
+		b.reports.pass(w, ch.after, &coord.Version{Head: earlier.after.head, Value: earlier.value}, earlier.parsed)
+		*earlier = *ch
 		return state.change
 	}
 	at := len(w.changes)

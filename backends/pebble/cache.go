@@ -103,6 +103,22 @@ func (c *cache) getWith(heads headcodec.Decoder, e *entry, valueLimit int) (coun
 	return count, found
 }
 
+// appendValue appends a key's value with some size, if the cache has it, and if it is unchanged since a running time.
+// It decodes no head.
+func (c *cache) appendValue(dst []byte, key *coord.Position, size int, since time.Duration) (_ []byte, found bool) {
+	if size == 0 {
+		return dst, true
+	}
+	c.Get(new(scratch).key(key), func(r resident.Record) {
+		changedAt, n := binary.Uvarint(r.Head)
+		found = n > 0 && time.Duration(changedAt) <= since && len(r.Value) == size
+		if found {
+			dst = append(dst, r.Value...)
+		}
+	})
+	return dst, found
+}
+
 // lookUp fills in e from the cache like get, and also counts the hit or miss for the metrics.
 func (c *cache) lookUp(e *entry, valueLimit int) bool {
 	_, found := c.get(e, valueLimit)

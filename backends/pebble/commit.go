@@ -9,6 +9,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/recent"
+	"github.com/pairdb/coordinator/backends/pebble/internal/reporting"
 	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
 )
@@ -223,6 +224,8 @@ type change struct {
 	parsed *parsedValue
 	// entries is what the secondary indexes have made of the change, for the log of recent rows.
 	entries []recent.Entries
+	// terms is the same for the log of reports.
+	terms []reporting.Entries
 	// beforeStored, if not zero, is when the node stored the version before. That saves a drop the read of the record.
 	beforeStored coord.Moment
 	// stored, if not zero, is the record's moment of storing instead of the commit's. The field is set when only an

@@ -51,8 +51,10 @@ func (n *Node) listDerived() []derived {
 		// These can be built again too. They follow the ledger, in which they note what they drop, even at a start.
 		n.secondary,
 
-		// This history follows the secondary indexes, which give it the terms.
+		// These histories follow the secondary indexes, which give them the terms.
 		n.recent,
+		n.reports,
+		n.views,
 	}
 }
 

@@ -34,6 +34,7 @@ type lossCase struct {
 	mark     coord.NodeMark
 	freed    int64
 	dirty    []erasure.Segment
+	report   coord.Report
 
 	// rebuilt is a new node that has been sent the records which the loss has left.
 	rebuilt *Node
@@ -84,6 +85,9 @@ func newLossCase(t *testing.T) *lossCase {
 	c.keys, _ = scanToEnd(t, n, coord.ScanRequest{Span: ring.Everything(), Limit: coord.MaxScanPage})
 	c.changes = len(must.Value(ask(t, n, c.watching))(t).Changes)
 	c.freed = n.space.Deleted.Load()
+	opening := wholeReport()
+	opening.Walk = new(coord.Walk)
+	c.report = must.Value(ask(t, n, opening))(t)
 	c.dirty = c.dirtySegments()
 	return c
 }
@@ -187,6 +191,14 @@ func (c *lossCase) check(d derived) error {
 	case *recentRows:
 		resp, err := ask(t, n, coord.CheckRequest{Rows: coord.Rows{Keyspace: "t"}, Since: c.mark.At})
 		return errors.Join(err, unless(resp.Forgotten || !c.loss.takesRecords(), "a check overlooks the loss"))
+	case *reportLog:
+		later := wholeReport()
+		later.Since = c.report.Position
+		report, err := ask(t, n, later)
+		return errors.Join(err, unless(report.Reach == 0 || !c.loss.takesRecords(), "a report overlooks the loss"))
+	case *views:
+		_, err := ask(t, n, coord.WalkRequest{Snapshot: c.report.Walked.Snapshot, Rows: coord.Rows{Keyspace: "t"}})
+		return unless(errors.Is(err, coord.ErrSnapshotLost), "a snapshot outlasts the loss")
 	case *nodeJournal:
 		tokens, known := d.Changed("t", ring.Everything(), c.mark.At, coord.MaxScanPage)
 		return unless(!known || slices.Contains(tokens, plainToken("t", pinnedKey)), "a change is missing")

@@ -43,6 +43,7 @@ func (n *Node) maintain() {
 // enforceDeadlines ends overdue calls and snapshots. A snapshot keeps overwritten values on the disk.
 func (n *Node) enforceDeadlines(now time.Time) {
 	n.calls.expire(now)
+	n.views.expire(now)
 	ended := n.snapshots.Expire(now, n.space.Free())
 	if ended > 0 {
 		n.opts.Warn("ended the snapshot of a backup, because nobody has read it for long, or the disk is filling up")

@@ -65,6 +65,8 @@ type Node struct {
 	ledger        *ledger
 	secondary     *secondaryIndexes
 	recent        *recentRows
+	reports       *reportLog
+	views         *views
 
 	// The calls in progress, and what they leave behind in memory.
 	calls       pendingCalls
@@ -400,6 +402,7 @@ func (n *Node) close() error {
 	n.auditor.close()
 	n.calls.scans.Close()
 	n.snapshots.EndAll()
+	n.views.close()
 
 	_ = n.saveProgress(n.section) // A failed write is not lost: n.db.files.failure returns the error afterwards.
 	err := n.db.Close()

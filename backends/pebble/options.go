@@ -145,7 +145,7 @@ func divideMemory(total int64) memory {
 	return memory{
 		memTable:    uint64(working / 4 / memTables),
 		blockCache:  working/32 + rest/4,
-		keyCache:    working/2 + rest/4*3 - journal - 2*gaps - recent,
+		keyCache:    working/2 + rest/4*3 - journal - 2*gaps - 2*recent,
 		journal:     journal,
 		gaps:        gaps,
 		recent:      recent,

@@ -10,6 +10,7 @@ import (
 	"github.com/pairdb/coordinator/backends/pebble/internal/jobs"
 	"github.com/pairdb/coordinator/backends/pebble/internal/layout"
 	"github.com/pairdb/coordinator/backends/pebble/internal/recent"
+	"github.com/pairdb/coordinator/backends/pebble/internal/reporting"
 	"github.com/pairdb/coordinator/backends/pebble/internal/secondary"
 	"github.com/pairdb/coordinator/backends/pebble/internal/space"
 	"github.com/pairdb/coordinator/coord"
@@ -152,6 +153,7 @@ func (s *secondaryIndexes) update(w *writer, u *indexUpdate) {
 		if died {
 			s.ledger.Note(w.Batch, erasure.Terms)
 		}
+		u.terms = append(u.terms, reporting.NewEntries(x.ID(), before.Entries, after.Entries))
 		u.entries = append(u.entries, recent.NewEntries(x.ID(), before.Entries, after.Entries))
 	}
 }

@@ -4,8 +4,10 @@
 package decimal
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/cockroachdb/apd/v3"
 
@@ -25,15 +27,30 @@ type Number struct{ value apd.Decimal }
 
 // Parse reads a valid JSON number. It fails if queries could not compare the number.
 func Parse(text []byte) (*Number, error) {
-	if len(text) > maxPlaces || term.IsOutsized(text) {
-		return nil, errOutsized
-	}
 	n := new(Number)
-	_, _, err := n.value.SetString(string(text))
-	if err != nil || int(max(n.value.Exponent, -n.value.Exponent)) > maxPlaces {
-		return nil, errOutsized
+	if err := n.Read(text); err != nil {
+		return nil, err
 	}
 	return n, nil
+}
+
+// Read is Parse into an existing Number.
+func (n *Number) Read(text []byte) error {
+	// Most numbers are small integers, for which the general way is slow.
+	if !bytes.ContainsAny(text, ".eE") {
+		if small, err := strconv.ParseInt(string(text), 10, 64); err == nil && small != 0 {
+			n.value.SetInt64(small)
+			return nil
+		}
+	}
+	if len(text) > maxPlaces || term.IsOutsized(text) {
+		return errOutsized
+	}
+	_, _, err := n.value.SetString(string(text))
+	if err != nil || int(max(n.value.Exponent, -n.value.Exponent)) > maxPlaces {
+		return errOutsized
+	}
+	return nil
 }
 
 // Int64 returns a valid JSON number as an integer, however it is spelled, unless it has a fraction or is too large.

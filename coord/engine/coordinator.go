@@ -24,6 +24,7 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/promises"
 	"github.com/pairdb/coordinator/coord/internal/query"
 	"github.com/pairdb/coordinator/coord/internal/rangescan"
+	"github.com/pairdb/coordinator/coord/internal/reading"
 	"github.com/pairdb/coordinator/coord/internal/rebalance"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/internal/reindex"
@@ -168,6 +169,10 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		ReplicationFactors: state.Catalog().Reader().ReplicationFactors, Hints: o.Hints,
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
+	c.Queries.Readings = &reading.Service{
+		Cluster: state, Keys: c.KV, Settle: c.Locks.Settle, RepairTenant: c.Repairs.RepairTenant,
+		WriteTimeout: o.WriteTimeout, Claims: &c.Queries.Claims,
+	}
 	c.Unique = &unique.Declarer{
 		Enforcer: c.Transactions, Indexes: c.Indexes, List: c.Keys, Repair: c.Repairs.RepairSpan,
 	}
@@ -255,6 +260,7 @@ func (c *Coordinator) Close(ctx context.Context) error {
 	err := c.Locks.Drain(ctx)
 	err = errors.Join(err, c.Cluster.InFlight.Drain(ctx))
 	c.Writes.Close()
+	c.Queries.Readings.Close()
 	c.stop()
 	c.background.Wait()
 	return errors.Join(err, c.Cluster.Disconnect(), c.Cluster.Identity.Release())

@@ -70,6 +70,19 @@ func Database(stored string) int {
 	return 0
 }
 
+// Selects reports whether the key with a stored name can have one of some rows.
+func Selects(rows *coord.Rows, key string) bool {
+	switch {
+	case !strings.HasPrefix(key, rows.Prefix) || coord.IsInternalKey(key):
+		return false
+	case rows.Index == 0 && !rows.Bounds(key):
+		return false
+	case len(rows.Keys) > 0:
+		return coord.HasKey(rows.Keys, key)
+	}
+	return rows.AllDatabases || Database(key) == 0
+}
+
 // Prefix returns a prefix of the escaped names (see Stored) of all keys in a Redis database that begin with prefix.
 // The result may match further keys too, and for database 0 even keys of other databases.
 func Prefix(db int, prefix string) string {

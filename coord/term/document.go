@@ -249,6 +249,17 @@ func (d *Document) Terms(field string) iter.Seq2[[]byte, jsontext.Value] {
 	}
 }
 
+// Values is Terms without the terms.
+func (d *Document) Values(field string) iter.Seq[jsontext.Value] {
+	return func(yield func(jsontext.Value) bool) {
+		for value := range d.values(d.member(field)) {
+			if !yield(value) {
+				return
+			}
+		}
+	}
+}
+
 // values yields the value of a field, or one for each element, and what has hidden that value.
 func (d *Document) values(m *member) iter.Seq2[jsontext.Value, obstacle] {
 	return func(yield func(jsontext.Value, obstacle) bool) {

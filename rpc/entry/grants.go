@@ -206,14 +206,31 @@ func (s scope) list(ctx context.Context, e *Engine, m coord.Meter, r coord.KeysR
 	return page, err
 }
 
-// query returns a page of a query whose prefix lies within one grant. Nothing in the page depends on other keys.
+// query returns a page of a query whose prefix lies within one grant. Only its included keys can lie elsewhere.
 func (s scope) query(ctx context.Context, e *Engine, m coord.Meter, r coord.QueryRequest) (coord.QueryPage, error) {
 	if err := s.permit(ofKeys, r.Prefix, false); err != nil {
 		return coord.QueryPage{}, err
 	}
+	if r.Include != nil {
+		r.Include = s.permitIncluded(*r.Include)
+	}
 	page, err := e.Query(ctx, m, r)
 	CallOf(ctx).Query = &QueryReport{Index: page.Index, QueryCost: page.Cost}
 	return page, err
+}
+
+// permitIncluded returns an inclusion that reads only what the grants permit.
+func (s scope) permitIncluded(inclusion coord.Inclusion) *coord.Inclusion {
+	follow := inclusion.Follow
+	inclusion.Follow = func(page *coord.QueryPage, list func(coord.KeysRequest) (coord.KeysPage, error)) error {
+		return follow(page, func(r coord.KeysRequest) (coord.KeysPage, error) {
+			if err := s.permitListing(&r); err != nil {
+				return coord.KeysPage{}, err
+			}
+			return list(r)
+		})
+	}
+	return &inclusion
 }
 
 var errCrowdedToken = fmt.Errorf("%w: too many names have the same hash; list in the order of names",

@@ -44,6 +44,25 @@ var encodings = []*encoding{
 		},
 	),
 
+	// So do readings (reading.go and walk.go).
+
+	row("Scan", viaStreamIfShort, "report of", reportRequestMessage, readScanRequest, reportMessage, readReport),
+	row("Scan", viaStreamIfShort, "expiries on", doubtRequestMessage, readScanRequest, doubtedMessage, readDoubted),
+	row("Scan", viaStreamIfShort, "walk on", walkRequestMessage, readScanRequest,
+		func(_ coord.WalkRequest, w coord.Walked) *pb.ScanResponse {
+			return &pb.ScanResponse{Walked: walkedMessage(&w)}
+		},
+		func(r coord.WalkRequest, m *pb.ScanResponse) (coord.Walked, error) {
+			return readWalked(r.Rows.Keyspace, m.Walked)
+		},
+	),
+	row("Scan", viaStreamIfShort, "end a walk on",
+		func(_ coord.Header, r coord.EndWalkRequest) *pb.ScanRequest {
+			return &pb.ScanRequest{EndWalk: r.Snapshot}
+		},
+		readScanRequest, doneMessage[pb.ScanResponse], readDone,
+	),
+
 	// The node and its disk.
 
 	row("Describe", viaRPC, "describe",

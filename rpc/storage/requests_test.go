@@ -97,8 +97,23 @@ func samples() []sample {
 		}),
 		sampleOf(func(r *coord.CheckRequest, resp *coord.CheckResponse) {
 			r.Keys[0].Keyspace = ""
+			r.AllDatabases = false
 			resp.Changes[0].Keyspace = r.Keyspace
 		}),
+		sampleOf(func(r *coord.ReportRequest, report *coord.Report) {
+			r.Division.Starts[0], r.Division.Parts[0] = 0, 0
+			r.Ranges[0].Keys[0].Keyspace = ""
+			report.Walked.Expired[0].Keyspace = r.Keyspace
+		}),
+		sampleOf(func(r *coord.WalkRequest, walked *coord.Walked) {
+			r.Rows.Keys[0].Keyspace = ""
+			walked.Expired[0].Keyspace = r.Rows.Keyspace
+		}),
+		sampleOf(func(r *coord.DoubtRequest, doubted *[]int) {
+			r.Versions[0].Keyspace = r.Keyspace
+			*doubted = []int{0}
+		}),
+		sampleOf[coord.EndWalkRequest](),
 		sampleOf(func(r *coord.ClaimRangeRequest, page *coord.ScanPage) { briefPage(&r.ListRequest, page) }),
 		sampleOf(func(r *coord.IndexRequest, page *coord.ScanPage) {
 			briefPage(&r.ListRequest, page)

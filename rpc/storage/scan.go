@@ -80,6 +80,14 @@ func readScanRequest(m *storagepb.ScanRequest) coord.NodeRequest {
 	switch {
 	case isAmbiguous(m):
 		return nil // Serving one of the requests would ignore a part of the message.
+	case m.Report != nil:
+		return readReportRequest(m.Report)
+	case m.Doubt != nil:
+		return readDoubtRequest(m.Doubt)
+	case m.Walk != nil:
+		return readWalkRequest(m.Walk)
+	case m.EndWalk != 0:
+		return coord.EndWalkRequest{Snapshot: m.EndWalk}
 	case m.CheckSince != nil:
 		return readCheckRequest(m)
 	case m.Index != 0:
@@ -118,7 +126,10 @@ func readScanRequest(m *storagepb.ScanRequest) coord.NodeRequest {
 func isAmbiguous(m *storagepb.ScanRequest) bool {
 	kinds := 0
 	byName := m.Order != 0 || m.Claim != 0 || m.Index != 0 || m.CheckSince != nil
-	for _, present := range [...]bool{byName, m.Incarnation, m.Journal, m.Snapshot != 0, m.DeadFor != 0} {
+	for _, present := range [...]bool{
+		byName, m.Incarnation, m.Journal, m.Snapshot != 0, m.DeadFor != 0,
+		m.Report != nil, m.Doubt != nil, m.Walk != nil, m.EndWalk != 0,
+	} {
 		if present {
 			kinds++
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +29,8 @@ const (
 	// maxShortScans limits the short scans on one stream. Further ones wait in the coordinator. A node lets far fewer
 	// scans of one tenant wait, so one tenant cannot take all places.
 	maxShortScans = defaultMaxOperations / 2
+	// shortTail is the longest coord.ReportRequest.Tail of a short scan.
+	shortTail = 250 * time.Millisecond
 )
 
 func isShort(req coord.NodeRequest) bool {
@@ -40,7 +43,28 @@ func isShort(req coord.NodeRequest) bool {
 		return req.ForClient && req.Limit <= shortScanKeys
 	case coord.IndexRequest:
 		return req.ForClient && req.Limit <= shortScanKeys
-	case coord.EndClaimsRequest:
+	case coord.ReportRequest:
+		isLong := func(rows coord.Rows) bool { return len(rows.Keys) > shortScanKeys }
+		return req.Tail <= shortTail && !slices.ContainsFunc(req.Ranges, isLong) && isShortWalk(req.Walk)
+	case coord.WalkRequest:
+		return len(req.Rows.Keys) <= shortScanKeys && isShortWalk(&req.Walk)
+	case coord.DoubtRequest:
+		return len(req.Versions) <= shortScanKeys
+	case coord.EndClaimsRequest, coord.EndWalkRequest:
+		return true
+	}
+	return false
+}
+
+// isShortWalk reports whether a walk, which may be nil, is worth no RPC.
+func isShortWalk(w *coord.Walk) bool {
+	return w == nil || (w.Budget.Names <= coord.ShortWalkNames && max(w.Budget.Bytes, w.ValueBytes) <= coord.ShortWalkBytes)
+}
+
+// isOfReading reports whether a request belongs to a reading. Its response shares no memory with the node.
+func isOfReading(req coord.NodeRequest) bool {
+	switch req.(type) {
+	case coord.ReportRequest, coord.WalkRequest, coord.DoubtRequest:
 		return true
 	}
 	return false
@@ -49,7 +73,7 @@ func isShort(req coord.NodeRequest) bool {
 // sparesRPC reports whether a scan should do without an RPC of its own.
 func (c *Client) sparesRPC(ctx context.Context, req coord.NodeRequest) bool {
 	observed := c.opts.Observed != nil && c.opts.Observed(ctx)
-	return isShort(req) && !observed
+	return (isShort(req) || (isOfReading(req) && c.InProcess())) && !observed
 }
 
 // callScan is the kind of a pseudo call that carries a *shortScan, in the field Caller, through a link.

@@ -58,6 +58,15 @@ func (d *DeadNames) Add(key *FoundKey, dead bool) {
 	}
 }
 
+// MinRun returns the number of dead names in a row that is worth a report.
+func (d *DeadNames) MinRun() int { return d.minRun }
+
+// AddRuns notes settled names that a node has found in such runs.
+func (d *DeadNames) AddRuns(settled []coord.SettledVersion) {
+	d.settled = append(d.settled[:d.ready], settled...)
+	d.ready = len(d.settled)
+}
+
 // Ready returns the number of names that are worth a report.
 func (d *DeadNames) Ready() int { return d.ready }
 

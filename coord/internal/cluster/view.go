@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,6 +28,7 @@ type View struct {
 	Peers       map[string]*Peer // Peers contains all registered nodes, by id.
 	groupTexts  []string         // groupTexts is the result of groupTexts for Ring.
 	covered     atomic.Pointer[coverage]
+	divisions   sync.Map // divisions maps a current and a future replication factor to a *division.
 	replaced    chan struct{}
 }
 

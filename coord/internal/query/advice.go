@@ -13,51 +13,47 @@ const wastedEntries, wastedPerResult = 1000, 100
 
 // advice returns what would help a page that has met a misfit, or is wasteful, or else "". It names no key, so that a
 // client can log it once for all pages of a query.
-func (p *page) advice() string {
-	if p.misfit != nil {
-		return "in some keys, " + p.misfit.String()
+func (q *query) advice(o *outcome) string {
+	if o.misfit != "" {
+		return "in some keys, " + o.misfit
 	}
-
-	results := p.reading.Len()
-	if p.best != nil {
-		results = max(len(p.found), p.total())
-	}
-	if p.Scan || p.walked <= max(wastedEntries, wastedPerResult*results) {
+	if q.Scan || o.walked <= max(wastedEntries, wastedPerResult*o.results) {
 		return ""
 	}
-	return fmt.Sprintf("the query visits over %d entries for each result; %s", wastedPerResult, p.remedy())
+	remedy := q.remedy(o.plan, o.sorts)
+	return fmt.Sprintf("the query visits over %d entries for each result; %s", wastedPerResult, remedy)
 }
 
 // explainCost returns the error of a walk that has reached its limit of entries.
-func (p *page) explainCost() error {
+func (q *query) explainCost(walked *plan, sorts bool, maxWalked int) error {
 	limit := "any sort or total may"
-	if p.maxWalked == p.MaxVisited {
+	if maxWalked == q.MaxVisited {
 		limit = "max_visited allows"
 	}
 	return fmt.Errorf("%w: it needs more than the %d entries that %s; %s",
-		coord.ErrQueryTooCostly, p.maxWalked, limit, p.remedy())
+		coord.ErrQueryTooCostly, maxWalked, limit, q.remedy(walked, sorts))
 }
 
 // remedy returns the command for an index that would spare the page some of its walk, if there can be one.
-func (p *page) remedy() string {
-	existing := p.covering(p.Cluster.View().Topology.Indexes)
-	tenants, selectable := coord.PatternOf(p.Tenant)
-	for _, order := range [][]string{p.indexOrder(), nil} {
-		x := coord.Index{Tenants: tenants, Prefix: p.Prefix, Fields: p.wantedFields(order)}
+func (q *query) remedy(walked *plan, sorts bool) string {
+	existing := q.covering(q.Cluster.View().Topology.Indexes)
+	tenants, selectable := coord.PatternOf(q.Tenant)
+	for _, order := range [][]string{q.indexOrder(), nil} {
+		x := coord.Index{Tenants: tenants, Prefix: q.Prefix, Fields: q.wantedFields(order)}
 		exists := slices.ContainsFunc(existing, func(y *coord.Index) bool { return slices.Equal(x.Fields, y.Fields) })
 		if exists || !selectable || term.CheckIndex(&x) != nil {
 			continue
 		}
-		better := newPlan(&x, p.filter, order)
-		if better == nil || (!better.narrowsBeyond(p.plan) && (!p.sorts || p.needsSort(better))) {
+		better := newPlan(&x, q.filter, order)
+		if better == nil || (!better.narrowsBeyond(walked) && (!sorts || q.needsSort(better))) {
 			continue
 		}
-		if p.Scan {
+		if q.Scan {
 			return "leave out scan, and " + creation(&x)
 		}
 		return "it lacks an index, so " + creation(&x)
 	}
-	if p.Scan {
+	if q.Scan {
 		return "narrow the prefix, or leave out scan"
 	}
 	return "no further index would help, so narrow it by a condition with =, in or a bound"

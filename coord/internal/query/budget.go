@@ -25,11 +25,29 @@ type budget struct {
 	waited bool // waited is set once the tenant's rates have held the page back.
 }
 
-func newBudget(m coord.Meter) budget {
+func newBudget(m coord.Meter) *budget {
 	size := m.Budget()
 	size.Names = min(cmp.Or(size.Names, maxNames), maxNames)
 	size.Bytes = min(cmp.Or(size.Bytes, maxFetchedBytes), maxFetchedBytes)
-	return budget{size: size, meter: m, memory: coord.Reservation{Meter: m}}
+	return &budget{size: size, meter: m, memory: coord.Reservation{Meter: m}}
+}
+
+// PayWalk implements reading.Payer.
+func (b *budget) PayWalk(w coord.Work, reads int) {
+	b.read(reads)
+	b.visitInVain(w.Names)
+	b.receive(w.Bytes)
+}
+
+// PayReads implements reading.Payer.
+func (b *budget) PayReads(ctx context.Context, keys int, mayWait bool) error {
+	if mayWait {
+		if err := b.renew(ctx, keys); err != nil {
+			return err
+		}
+	}
+	b.read(keys)
+	return nil
 }
 
 // visit spends the names that a scan has visited. The scan has charged for them.

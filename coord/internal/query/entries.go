@@ -27,6 +27,21 @@ type indexScan struct {
 	passed time.Time
 }
 
+// mergeEntries fills a page from the entries of a plan, and may probe some others. If it is hasty, it waits for no node
+// that lacks the index.
+func (q *query) mergeEntries(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, plan *plan, reserve []*plan, hasty bool,
+) (*page, error) {
+	p := q.newPage(plan)
+	entries := p.newIndexScan(v, tenant)
+	entries.members.CanFallBack = hasty
+	p.source = entries
+	p.keepInReserve(reserve, v, tenant)
+	// The search of a unique index needs no rounds, because its guard does that work.
+	p.reading = q.reader.Begin(ctx, entries.members, tenant, q.onlyPlan == nil)
+	return p, p.reading.Finish(ctx, p)
+}
+
 func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
 	s := &indexScan{page: p, tenant: tenant, members: p.Cluster.ScanForClient(p.budget.meter, v, tenant, p.Prefix)}
 	id := p.plan.index.ID()

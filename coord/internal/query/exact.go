@@ -36,11 +36,11 @@ func (r *Runner) LacksAll(ctx context.Context, m coord.Meter, req ValuesRequest)
 	q.format = req.Index.Format
 	q.QueryRequest = coord.QueryRequest{Tenant: req.Tenant, Prefix: req.Prefix, Count: true, Limit: 1}
 
-	p, err := q.execute(ctx, m)
-	if p == nil || err != nil {
+	o, err := q.execute(ctx, m)
+	if err != nil {
 		return false, err
 	}
-	return p.ended && len(p.found) == 0, nil
+	return o.ended && len(o.shown) == 0, nil
 }
 
 // Entries returns the names (see coord.EntryName) of the keys that match, with the errors of Query. It shows no single
@@ -62,15 +62,15 @@ func (r *Runner) Entries(
 	}
 	q.onlyPlan = newPlan(req.Index, q.filter, q.OrderBy)
 
-	p, err := q.execute(ctx, m)
-	if p == nil || err != nil {
+	o, err := q.execute(ctx, m)
+	if err != nil {
 		return nil, "", false, err
 	}
-	for _, found := range p.found {
-		names = append(names, found.name)
+	for i := range o.shown {
+		names = append(names, o.shown[i].Name)
 	}
-	if p.ended {
+	if o.ended {
 		return names, "", false, nil
 	}
-	return names, p.last, true, nil
+	return names, o.last, true, nil
 }

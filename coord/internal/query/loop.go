@@ -68,20 +68,20 @@ func (q *query) prepareLoop() {
 func (q *query) collects() bool { return q.After != nil && q.After.Collects }
 
 // loopPage returns the final page of any query, with the cursors of a loop where it needs them.
-func (p *page) loopPage() (coord.QueryPage, error) {
+func (q *query) loopPage(o *outcome) (coord.QueryPage, error) {
 	switch {
-	case p.collects():
-		return p.collectedNames()
-	case p.After != nil && len(p.After.Keys) > 0:
-		return p.namedKeys(), nil
+	case q.collects():
+		return q.collectedNames(o)
+	case q.After != nil && len(q.After.Keys) > 0:
+		return q.namedKeys(o), nil
 	}
 
-	page := p.queryPage()
-	byName := p.ByKey || (!p.sorts && (p.plan == nil || len(p.plan.free) == 0))
-	if !p.Loop || p.After != nil || page.Next == nil || byName || !p.reading.Checks() {
+	page := q.queryPage(o)
+	byName := q.ByKey || (!o.sorts && (o.plan == nil || len(o.plan.free) == 0))
+	if !q.Loop || q.After != nil || page.Next == nil || byName {
 		return page, nil
 	}
-	collects := p.cursor()
+	collects := q.cursor(o)
 	collects.Collects = true
 	for _, key := range page.Keys {
 		collects.Seen = append(collects.Seen, hashOfKey(key))
@@ -92,18 +92,19 @@ func (p *page) loopPage() (coord.QueryPage, error) {
 }
 
 // collectedNames returns the cursors for all keys that the first page has not shown.
-func (p *page) collectedNames() (page coord.QueryPage, _ error) {
-	seen := slices.Sorted(slices.Values(p.After.Seen))
+func (q *query) collectedNames(o *outcome) (page coord.QueryPage, _ error) {
+	seen := slices.Sorted(slices.Values(q.After.Seen))
 	var names, allBytes, nameBytes int
 	var work coord.Work
 	// The page of a cursor is whole, or it would lose the order. So the tenant's rates must pay for it in time.
-	most := coord.Work{Names: p.budget.size.Names, Bytes: min(p.budget.size.Bytes, maxPageBytes)}
-	for _, m := range p.shown() {
-		if _, shown := slices.BinarySearch(seen, hashOfKey(m.key())); shown || names == p.wanted {
+	most := coord.Work{Names: q.budget.size.Names, Bytes: min(q.budget.size.Bytes, maxPageBytes)}
+	for i := range o.shown {
+		m := &o.shown[i]
+		if _, shown := slices.BinarySearch(seen, hashOfKey(m.Key())); shown || names == q.wanted {
 			continue
 		}
 		// A cursor omits the prefix, so that no name leads outside of a grant.
-		name := strings.TrimPrefix(m.key(), p.Prefix)
+		name := strings.TrimPrefix(m.Key(), q.Prefix)
 		names++
 		allBytes += len(name) + 1
 		if names > maxLoopNames || allBytes > maxLoopBytes {
@@ -111,13 +112,13 @@ func (p *page) collectedNames() (page coord.QueryPage, _ error) {
 		}
 
 		nameBytes += len(name) + 1
-		own := m.work()
+		own := workOf(m)
 		work.Names += own.Names
 		work.Bytes += own.Bytes
 		last := len(page.Rest) - 1
 		fits := nameBytes <= coord.MaxCursorBytes && work.Names <= most.Names && work.Bytes <= most.Bytes
 		if last < 0 || !fits || len(page.Rest[last].Keys) == coord.MaxCursorKeys {
-			page.Rest = append(page.Rest, *p.cursor())
+			page.Rest = append(page.Rest, *q.cursor(o))
 			nameBytes = len(name) + 1
 			work = own
 			last++
@@ -127,31 +128,31 @@ func (p *page) collectedNames() (page coord.QueryPage, _ error) {
 	return page, nil
 }
 
-// work estimates what it costs to list a key with its value. A long value needs a read.
-func (m *match) work() coord.Work {
-	work := coord.Work{Names: 1, Bytes: len(m.key()) + int(m.size)}
-	if m.size > coord.ShortValueBytes {
+// workOf estimates what it costs to list a key with its value. A long value needs a read.
+func workOf(m *coord.Match) coord.Work {
+	work := coord.Work{Names: 1, Bytes: len(m.Key()) + m.Size}
+	if m.Size > coord.ShortValueBytes {
 		work.Names += coord.NamesPerOperation
 	}
 	return work
 }
 
 // namedKeys returns the keys of a cursor that still match, in the cursor's order.
-func (p *page) namedKeys() coord.QueryPage {
-	places := make(map[string]int, len(p.After.Keys))
+func (q *query) namedKeys(o *outcome) coord.QueryPage {
+	places := make(map[string]int, len(q.After.Keys))
 	var rest []string // The values may have outgrown the page.
-	for i, name := range p.After.Keys {
-		places[p.Prefix+name] = i
-		if !p.hasPassed(p.Prefix + name) {
+	for i, name := range q.After.Keys {
+		places[q.Prefix+name] = i
+		if !o.ended && q.Prefix+name > o.last {
 			rest = append(rest, name)
 		}
 	}
-	slices.SortFunc(p.found, func(a, b match) int { return places[a.name] - places[b.name] })
+	slices.SortFunc(o.shown, func(a, b coord.Match) int { return places[a.Name] - places[b.Name] })
 
-	page := p.queryPage()
+	page := q.queryPage(o)
 	page.Next = nil
 	if len(rest) > 0 {
-		page.Next = &coord.QueryCursor{Query: p.hash, Keys: rest}
+		page.Next = &coord.QueryCursor{Query: q.hash, Keys: rest}
 	}
 	return page
 }

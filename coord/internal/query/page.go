@@ -175,8 +175,6 @@ func (p *page) parses() bool {
 	return len(p.plan.rest) > 0 || p.plan.marks || p.aggregates() || (p.sorts && !p.ByKey)
 }
 
-func (p *page) returnsValues() bool { return p.Values && !p.Count }
-
 // needsValues reports whether the nodes should send values with the next stretch.
 func (p *page) needsValues() bool {
 	return p.parses() || (p.returnsValues() && !p.skipping() && !p.onlyCounts())
@@ -193,14 +191,6 @@ func (p *page) lacksValue(key string, c *content) bool {
 	// The size that a client sees of a collection is that of its JSON.
 	unsized := c.Size == coord.UnknownSize || c.valueType != coord.TypeString
 	return (p.Values && !p.names.ShortValues) || (p.names.Metadata && unsized)
-}
-
-// maxBytes returns the limit for the keys and values of a page with several keys.
-func (p *page) maxBytes() int {
-	if p.Whole {
-		return cmp.Or(p.MaxBytes, coord.MaxWholeBytes)
-	}
-	return min(cmp.Or(p.MaxBytes, maxPageBytes), maxPageBytes)
 }
 
 // Rows implements moment.Page.
@@ -363,9 +353,7 @@ func (p *page) fits(c *candidate) bool {
 	if p.returnsValues() && (c.valued || p.lacksValue(c.key, &c.content)) {
 		bytes += c.Size
 	}
-	// The caller of a listing with few bytes asks again if they do not suffice. It must not pay for a value twice.
-	mayBeEmpty := p.listing && !p.Whole && p.maxBytes() < maxPageBytes
-	p.full = (p.bytes > 0 || mayBeEmpty) && bytes > p.maxBytes()
+	p.full = (p.bytes > 0 || p.mayBeEmpty()) && bytes > p.maxBytes()
 	return !p.full
 }
 

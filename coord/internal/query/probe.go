@@ -2,27 +2,10 @@ package query
 
 import (
 	"context"
-	"errors"
-	"slices"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 )
-
-// Nobody keeps statistics. Instead, a walk that rejects most of its entries counts as many in other indexes, without
-// their values. If one of those ends first, the page begins again with it. So no order of declaration makes a page cost
-// more than a few times what its best index would.
-
-const (
-	// maxReserve limits the plans that a walk probes.
-	maxReserve = 3
-	// firstProbe is the first stretch of a walk with a reserve. Even with the most probes, a selective query then
-	// visits fewer than 100 entries.
-	firstProbe = 24
-)
-
-// errBetterPlan ends an attempt whose probe has set query.winner.
-var errBetterPlan = errors.New("another index has fewer entries")
 
 // probe counts the entries of a plan in reserve.
 type probe struct {
@@ -30,20 +13,6 @@ type probe struct {
 	last    string // last is the name up to which the entries are counted.
 	counted int
 	useless bool // useless is set if the index could not serve the page.
-}
-
-// reserveOf returns the plans that narrow by conditions which a walk can only filter by.
-func (q *query) reserveOf(walked *plan, indexes []*coord.Index) (reserve []*plan) {
-	if len(walked.rest) == 0 || len(indexes) < 2 || q.winner != nil {
-		return nil
-	}
-	for _, p := range q.narrowing(indexes) {
-		asNarrow := func(other *plan) bool { return !p.narrowsBeyond(other) }
-		if len(reserve) < maxReserve && !asNarrow(walked) && !slices.ContainsFunc(reserve, asNarrow) {
-			reserve = append(reserve, p)
-		}
-	}
-	return reserve
 }
 
 // keepInReserve makes the page probe some plans.
@@ -102,5 +71,5 @@ func (p *page) errTooCostly(ctx context.Context) error {
 	if err := p.probeReserve(ctx, p.maxWalked+1); err != nil {
 		return err
 	}
-	return p.explainCost()
+	return p.explainCost(p.plan, p.sorts, p.maxWalked)
 }

@@ -4,36 +4,32 @@
 // Repair, imports and undo would each have to know the indexes too.
 //
 // The indexes are local, as in Cassandra: each node indexes the versions that it holds, and a query is a listing in
-// another order. plan.go chooses the index, entries.go merges the pages of the nodes, and page.go filters the result.
-// All work for a page spends one budget (budget.go). The price is that a query asks all nodes, unless its prefix lies
-// in one partition.
+// another order. The price is that a query asks all replica sets, unless its prefix lies in one partition.
 //
-// The invariant: a node shows every term of the version that it holds, by an entry, or else calls the key opaque, which
-// says that the terms are unknown. Every quorum includes a node with a key's committed version, or a later one. So if a
-// quorum shows nothing, the key does not match, or a write that is running or in doubt says so. What some nodes show is
-// trusted only if a majority has that version, and is otherwise read at quorum.
-//
-// # Whole answers
-//
-// A listing by name is a scan without conditions (listing.go). Package moment makes each page show one moment, by its
-// rules 1 to 10. This package adds:
-//
-//  11. The coordinator fills the page. It applies the offset and the limit last, scans on if keys have left, and renews
-//     its budget at the tenant's pace. A page is short only at the end, at its limit of bytes, or after half of its
-//     time, unless it must be whole. Long values are read within the rounds, so another version is a change.
-//  12. A count or an aggregate is one request. It keeps a hash of each match, its groups and its amounts, so that a
-//     read can replace them. Where nothing changes and a majority agrees, the nodes only count (summary.go).
-//  13. A read of many keys is a listing of given names. It claims those keys, and no range.
-//  14. A loop in the order of names is a walk, and has no limit.
-//  15. Any other loop gets cursors that contain names (loop.go).
+// The invariant: a page, a count or an aggregate is the result of its request on the snapshots of one final reading
+// (package reading). The nodes filter, sort and add (package collect), and this package only merges their results.
 //
 // # Plans
 //
-// A query is one walk, over an index or over names. A walk that rejects most of its entries probes other indexes, and
-// begins again with one that has fewer (probe.go). If the walk lacks the order of the result, or goes on for a total,
-// the page keeps its best matches (ranking.go). A wasteful page answers, and names the index that it lacks (advice.go).
-// An aggregate keeps groups instead of keys (groups.go, measures.go), which an index may tell (runs.go).
-// A value that the query cannot compare as it was meant fails a change or an aggregate (misfits.go).
+// A query is one walk, over an index or over names (plan.go). A walk that rejects most of its entries probes other
+// indexes, and begins again with one that has fewer (race.go). A wasteful page answers, and names the index that it
+// lacks (advice.go). A value that the query cannot compare as it was meant fails a change or an aggregate (marks.go).
+//
+// # Whole answers
+//
+// An execution has a stream for each executor, which walks budget by budget, at the pace of the tenant's rates
+// (budget.go).
+//
+//   - A page merges the streams in order (pager.go). It is short only at the end, at its limit of bytes, or after half
+//     of its time, unless it must be whole.
+//   - A count, an aggregate and a sort take all rows, in any order (totals.go).
+//   - A listing by name is a scan without conditions, and a read of many keys is a listing of given names (listing.go).
+//   - The keys to which a page refers join its reading (include.go).
+//   - A loop in the order of names is a walk, and has no limit. Any other gets cursors that contain names (loop.go).
+//
+// # Merged pages
+//
+// In some cases, a majority sends its entries instead, and the coordinator merges and filters them (merged.go).
 //
 // The command "make test PART=query" tests this package.
 package query
@@ -50,12 +46,14 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/moment"
+	"github.com/pairdb/coordinator/coord/internal/reading"
 	"github.com/pairdb/coordinator/coord/term"
 )
 
 // Runner runs queries. A Runner is safe for concurrent use.
 type Runner struct {
 	Cluster  *cluster.Cluster
+	Readings *reading.Service
 	Executor *kv.Executor
 	// Settle gives each undecided key the version that a quorum read finds, after waiting for any lock.
 	// It may omit the values above maxValue bytes.
@@ -68,7 +66,7 @@ type Runner struct {
 	Advised               atomic.Uint64 // Advised counts the pages with advice.
 }
 
-// Query returns a page of a query, which shows one moment during the call (see package moment).
+// Query returns a page of a query, which shows one moment during the call (see package reading).
 //
 // Besides the errors of a listing, Query can fail with coord.ErrIndexNotFound, coord.ErrIndexBuilding,
 // coord.ErrQueryTooCostly, coord.ErrNotANumber, coord.ErrNotComparable and coord.ErrContention.
@@ -87,41 +85,36 @@ func (r *Runner) Query(ctx context.Context, m coord.Meter, req coord.QueryReques
 	q.names.Reverse = q.Reverse
 	q.names.End = coord.IntervalOf(q.Prefix, "", "").High // A listing without bounds may choose another order.
 
-	p, err := q.execute(ctx, m)
-	if p != nil && err == nil {
-		err = p.examineMarks(ctx, m)
-	}
-	if p != nil && err == nil {
-		page, err = p.answer()
-	}
-	if p == nil && err == nil {
-		page.Groups, err = q.groupsOf(new(tally))
-	}
+	page, err = q.page(ctx, m)
 	if page.Advice != "" {
 		r.Advised.Add(1)
 	}
 	page.Index = q.index
-	page.Cost = q.budget.cost
+	if q.budget != nil {
+		page.Cost = q.budget.cost
+	}
 	return page, err
 }
 
-// answer returns what a final page of a query shows.
-func (p *page) answer() (coord.QueryPage, error) {
-	if p.best != nil {
-		p.adoptRanking()
+// page returns the page of a valid query.
+func (q *query) page(ctx context.Context, m coord.Meter) (coord.QueryPage, error) {
+	o, err := q.execute(ctx, m)
+	if err == nil {
+		err = q.examineMergedMarks(ctx, m, o)
 	}
-	page, err := p.loopPage()
 	if err != nil {
+		return coord.QueryPage{}, err
+	}
+	page, err := q.answer(o)
+	if err != nil || !q.includes() || o.followed {
 		return page, err
 	}
-	page.Total = p.total()
-	page.Advice = p.advice()
-	page.Groups, err = p.groupsOf(&p.tally)
-	return page, err
+	// No reading has served the page, so the keys have a moment of their own.
+	return page, q.Include.Follow(&page, func(req coord.KeysRequest) (coord.KeysPage, error) { return q.Keys(ctx, m, req) })
 }
 
-// execute returns the final page of a valid query, or nil if no key can match.
-func (q *query) execute(ctx context.Context, m coord.Meter) (*page, error) {
+// execute returns the outcome of a valid query.
+func (q *query) execute(ctx context.Context, m coord.Meter) (*outcome, error) {
 	if err := q.Cluster.InFlight.Begin(); err != nil {
 		return nil, err
 	}
@@ -132,13 +125,13 @@ func (q *query) execute(ctx context.Context, m coord.Meter) (*page, error) {
 	q.reader = moment.Reader{Cluster: q.Cluster, Spend: q.budget.visitInVain, Claims: &q.Claims}
 	q.ends = time.Now().Add(q.fillTime(ctx))
 
-	p, err := q.run(guard.Pinned(ctx))
-	q.budget.cost.Rounds = q.reader.Rounds()
+	o, err := q.run(guard.Pinned(ctx))
+	q.budget.cost.Rounds += q.reader.Rounds()
 	if !q.listing {
 		q.Visits.Add(uint64(q.budget.cost.Visited))
 		q.Reads.Add(uint64(q.budget.cost.Reads))
 	}
-	return p, q.reader.End(ctx, err)
+	return o, q.reader.End(ctx, err)
 }
 
 // maxFillTime is when a page that need not be whole ends at the latest, with a cursor.
@@ -184,9 +177,10 @@ type query struct {
 	winner     *plan        // winner is nil until a probe has found a better plan than the first.
 	depletions int          // depletions counts the attempts that have run out of spares.
 
+	merges bool         // merges is set once a reading has turned out to be impossible (merged.go).
 	misfit *term.Misfit // misfit is the first that the latest page has met, or nil.
 
-	budget budget
+	budget *budget
 	reader moment.Reader
 	ends   time.Time // ends is when a page that need not be whole stops scanning.
 }
@@ -199,7 +193,7 @@ func (q *query) order() coord.Order {
 }
 
 // run makes attempts at the page. The rounds and any claim outlast each of them.
-func (q *query) run(ctx context.Context) (*page, error) {
+func (q *query) run(ctx context.Context) (*outcome, error) {
 	// Each page parses the conditions again. Long ones must still leave it a budget with which it can advance.
 	q.budget.receive(len(q.Where))
 	if len(q.Candidates) > 0 {
@@ -214,7 +208,7 @@ func (q *query) run(ctx context.Context) (*page, error) {
 		if err != nil {
 			return nil, err
 		}
-		p, err := q.attempt(ctx, v, tenant)
+		o, err := q.attempt(ctx, v, tenant)
 		if errors.Is(err, moment.ErrScanAgain) || errors.Is(err, errBetterPlan) {
 			continue
 		}
@@ -222,7 +216,7 @@ func (q *query) run(ctx context.Context) (*page, error) {
 		// If a node knows a newer ring, keys may have moved, so the page begins again with that ring.
 		stale, ok := errors.AsType[*coord.StaleRingError](err)
 		if !ok {
-			return p, err
+			return o, err
 		}
 		if err := q.Cluster.LearnRing(ctx, stale.Epoch); err != nil {
 			return nil, err
@@ -231,12 +225,12 @@ func (q *query) run(ctx context.Context) (*page, error) {
 }
 
 // attempt fills the page by the best plan that is known so far.
-func (q *query) attempt(ctx context.Context, v *cluster.View, tenant *coord.Tenant) (*page, error) {
+func (q *query) attempt(ctx context.Context, v *cluster.View, tenant *coord.Tenant) (*outcome, error) {
 	switch {
 	case q.onlyPlan != nil:
 		return q.useIndex(ctx, v, tenant, []*plan{q.onlyPlan}, nil)
 	case q.Candidates != nil && len(q.Candidates) == 0:
-		return nil, nil
+		return q.nothing(ctx)
 	case q.Scan:
 		return q.scanNames(ctx, v, tenant, nil)
 	}
@@ -254,35 +248,40 @@ func (q *query) attempt(ctx context.Context, v *cluster.View, tenant *coord.Tena
 		return q.scanNames(ctx, v, tenant, plans[:min(len(plans), maxReserve)])
 	}
 
-	p, err := q.useIndex(ctx, v, tenant, plans, indexes)
+	o, err := q.useIndex(ctx, v, tenant, plans, indexes)
 	if mayScan && !q.bindsIndex() && errors.Is(err, coord.ErrIndexBuilding) && q.checkSort(nil) == nil {
 		return q.scanNames(ctx, v, tenant, nil)
 	}
-	return p, err
+	return o, err
+}
+
+// scanNames reads the page from the names that query.names selects, and may probe some plans.
+func (q *query) scanNames(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, reserve []*plan,
+) (*outcome, error) {
+	if err := q.checkSort(nil); err != nil {
+		return nil, err
+	}
+	q.index = nil
+	return q.walk(ctx, v, tenant, nil, reserve, false)
 }
 
 // useIndex reads the page by the first plan whose index enough nodes have built. So a new index disturbs no query.
 // The walk may probe some other indexes.
 func (q *query) useIndex(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, plans []*plan, others []*coord.Index,
-) (*page, error) {
+) (*outcome, error) {
 	// While another index is left to try, no slow node is waited for. So those indexes get a second, patient attempt.
 	hasty := plans[:len(plans)-1]
 	for i, plan := range append(plans, hasty...) {
 		q.index = plan.index
 		if plan.selectsNothing() {
-			return nil, nil
+			return q.nothing(ctx)
 		}
 
-		p := q.newPage(plan)
-		entries := p.newIndexScan(v, tenant)
-		entries.members.CanFallBack = i < len(hasty)
-		p.source = entries
-		p.keepInReserve(q.reserveOf(plan, others), v, tenant)
-		// The search of a unique index needs no rounds, because its guard does that work.
-		p.reading = q.reader.Begin(ctx, entries.members, tenant, q.onlyPlan == nil)
-		if err := p.reading.Finish(ctx, p); !lacksIndex(err) {
-			return p, err
+		o, err := q.walk(ctx, v, tenant, plan, q.reserveOf(plan, others), i < len(hasty))
+		if !lacksIndex(err) {
+			return o, err
 		}
 	}
 	return nil, fmt.Errorf("%w: too few storage nodes have finished %s; see: coordinator index list",

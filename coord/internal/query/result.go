@@ -298,42 +298,32 @@ func (p *page) trim() {
 // shown returns the keys after the offset.
 func (p *page) shown() []match { return p.found[min(p.Offset, len(p.found)):] }
 
-// queryPage returns the final page of a query.
-func (p *page) queryPage() (page coord.QueryPage) {
-	page.Count = max(p.reading.Len()-p.Offset, 0)
+// outcome returns the result of a final page.
+func (p *page) outcome() (o *outcome, err error) {
+	o = &outcome{plan: p.plan, sorts: p.sorts, total: p.total(), walked: p.walked, hasMarks: p.hasMarks.Load()}
+	o.results = p.reading.Len()
+	o.count = max(o.results-p.Offset, 0)
 	if p.best != nil {
-		page.Count = len(p.shown())
+		p.adoptRanking()
+		o.results = max(len(p.found), o.total)
+		o.count = len(p.shown())
 	}
-	page.Full = p.full
-	if !p.ended {
-		page.Next = p.cursor()
-		page.Next.Name = p.last
-		if p.ByKey {
-			page.Next.Name = coord.KeyOfEntry(p.last)
-		}
-	}
-	if p.Count || page.Count == 0 {
-		return page
+	o.last, o.ended, o.full = p.last, p.ended, p.full
+	_, o.pastFolder = p.folders[p.folderOf(p.last)]
+	if p.misfit != nil {
+		o.misfit = p.misfit.String()
 	}
 
-	page.Keys = make([]string, page.Count)
-	page.Metadata = make([]coord.KeyMetadata, page.Count)
+	o.shown = make([]coord.Match, len(p.shown()))
 	for i, m := range p.shown() {
-		page.Keys[i] = m.key()
-		page.Metadata[i] = m.content.KeyMetadata
-		if p.Values {
-			value := coord.ListedValue{Index: i, Value: m.content.value, Expires: m.content.Expires}
-			page.Values = append(page.Values, value)
+		o.shown[i] = coord.Match{Name: m.name, KeyMetadata: coord.KeyMetadata{Size: int(m.size)}}
+		if c := m.content; c != nil {
+			o.shown[i] = coord.Match{
+				Name: m.name, KeyMetadata: c.KeyMetadata, Type: c.valueType, Clock: c.clock,
+				Value: c.value, Valued: c.valued,
+			}
 		}
 	}
-	return page
-}
-
-// cursor returns a cursor of the page's query and index, at the beginning.
-func (p *page) cursor() *coord.QueryCursor {
-	cursor := &coord.QueryCursor{Query: p.hash}
-	if p.plan != nil {
-		cursor.Index = p.plan.index.CursorID()
-	}
-	return cursor
+	o.groups, err = p.groupsOf(&p.tally)
+	return o, err
 }

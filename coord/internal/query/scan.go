@@ -15,12 +15,8 @@ type nameScan struct {
 	lister *kv.Names
 }
 
-// scanNames fills a page from the names that query.names selects, and may probe some plans.
-func (q *query) scanNames(ctx context.Context, v *cluster.View, tenant *coord.Tenant, reserve []*plan) (*page, error) {
-	if err := q.checkSort(nil); err != nil {
-		return nil, err
-	}
-	q.index = nil
+// mergeNames fills a page from the names that query.names selects, and may probe some plans.
+func (q *query) mergeNames(ctx context.Context, v *cluster.View, tenant *coord.Tenant, reserve []*plan) (*page, error) {
 	p := q.newPage(nil)
 	p.keepInReserve(reserve, v, tenant)
 	s := &nameScan{page: p, lister: q.Executor.Names(q.budget.meter, v, tenant, &q.names)}
@@ -35,11 +31,6 @@ func (q *query) scanNames(ctx context.Context, v *cluster.View, tenant *coord.Te
 	// One key has one moment anyway.
 	p.reading = q.reader.Begin(ctx, s.lister.Scan, tenant, !q.names.SelectsOneKey())
 	return p, p.reading.Finish(ctx, p)
-}
-
-// folderOf returns the folder of a listing that contains a key, or "" if the key is listed by its own name.
-func (q *query) folderOf(key string) string {
-	return coord.Folder(key, q.names.Prefix, q.names.Delimiter)
 }
 
 // cursorAfter returns the cursor of a listing that continues after a name.

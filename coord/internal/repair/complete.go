@@ -26,3 +26,8 @@ func (r *Repairer) RepairSpan(ctx context.Context, span ring.Span) error {
 	}
 	return nil
 }
+
+// RepairTenant compares the replicas of one tenant now, as far as they respond.
+func (r *Repairer) RepairTenant(ctx context.Context, tenant string) error {
+	return r.Repair(ctx, coord.RepairRequest{Tenant: tenant, Span: ring.Everything()}, func(coord.RepairProgress) {})
+}

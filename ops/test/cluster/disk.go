@@ -67,7 +67,7 @@ func waitsForSyncs(req coord.NodeRequest) bool {
 	case coord.ScanRequest, coord.ListRequest, coord.ClaimRangeRequest, coord.EndClaimsRequest, coord.GarbageRequest,
 		coord.JournalRequest, coord.IncarnationRequest, coord.ChecksumRequest, coord.ChangesRequest,
 		coord.StripRequest, coord.ClearRequest, coord.DiscardRequest, coord.HideRequest, coord.IndexRequest,
-		coord.CheckRequest:
+		coord.CheckRequest, coord.ReportRequest, coord.DoubtRequest, coord.WalkRequest:
 		return true
 	}
 	return false

@@ -20,6 +20,10 @@ func (r WithoutIndex) Ask(ctx context.Context, h coord.Header, req coord.NodeReq
 		if req.Order != coord.ByToken {
 			return nil, coord.ErrIndexIncomplete
 		}
+	case coord.ReportRequest:
+		if rows := req.Ranges[0]; rows.Index != 0 || (req.Walk != nil && len(rows.Keys) == 0) {
+			return nil, coord.ErrIndexIncomplete
+		}
 	case coord.ClaimRangeRequest, coord.IndexRequest:
 		return nil, coord.ErrIndexIncomplete
 	}

@@ -33,7 +33,7 @@ func TestQuery_ReadThatRemovesAKeySpoilsTheFirstRound(t *testing.T) {
 			serve()
 		}})
 		expectMoment(c, where(inside), []string{"a", "k"}, []string{"a", "k", "z"}, []string{"a", "z"})
-	}).run(t)
+	}).merged().run(t)
 }
 
 // A new key pushes a busy one out of the page. No claim on the page's names would stop its writers.
@@ -61,7 +61,7 @@ func TestQuery_KeyThatHasLeftThePageSpoilsNoRound(t *testing.T) {
 		page, err := c.Engine().Keys(ctx, coord.Free{}, list)
 		c.Must(err)
 		expect(c, "the last key", page.Keys[len(page.Keys)-1], "b")
-	}).run(t)
+	}).merged().run(t)
 }
 
 // forgetful is a wrapper for Intercept whose range changes until a page claims it. The node then refuses one check.
@@ -107,7 +107,7 @@ func TestQuery_LongScanHoldsNoClaim(t *testing.T) {
 		expect(c, "the count", page.Count, len(keys))
 		expect(c, "the scan began again", node.forgot.Load(), true)
 		expect(c, "parts of the scan under a claim", node.claimedPages.Load(), 0)
-	}).run(t)
+	}).merged().run(t)
 }
 
 // holding is a meter that adds up the memory which a request reserves.
@@ -135,5 +135,5 @@ func TestQuery_CountForgetsTheLongValuesThatItHasRead(t *testing.T) {
 				c.Errorf("%d reads have held %d bytes, although no key matches", page.Cost.Reads, m.held)
 			}
 		}
-	}).run(t)
+	}).merged().run(t)
 }

@@ -35,7 +35,7 @@ func afterTheWalk(t *testing.T, req coord.QueryRequest, verify func(*cluster.Clu
 			page, err := c.Engine().Queries.Query(c.Context(), coord.Free{}, req)
 			c.Must(err)
 			verify(c, page, leaving)
-		}).run)
+		}).merged().run)
 	}
 }
 
@@ -94,5 +94,5 @@ func TestQuery_GroupsStayRightWhenTheFirstKeyOfARunMoves(t *testing.T) {
 			got += fmt.Sprint(g.Values, g.Count)
 		}
 		expect(c, "groups", got, "[2]2[3]401[4]9")
-	}).run(t)
+	}).merged().run(t)
 }

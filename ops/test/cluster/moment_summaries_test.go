@@ -81,7 +81,7 @@ func TestQuery_CountOfQuietEntriesMovesNone(t *testing.T) {
 		_, err := countInSteps(c, coord.QueryRequest{MaxVisited: 506})
 		expect(c, "one entry more is too costly", errors.Is(err, coord.ErrQueryTooCostly), true)
 		expect(c, "the entries that have travelled", sent.Load(), 0)
-	}).run(t)
+	}).merged().run(t)
 }
 
 func TestQuery_CountOfLongRunsMovesOnlyTheirFirstEntries(t *testing.T) {
@@ -102,7 +102,7 @@ func TestQuery_CountOfLongRunsMovesOnlyTheirFirstEntries(t *testing.T) {
 			expect(c, "the groups of "+where, got, want)
 			expect(c, fmt.Sprint(sent.Load(), " entries are few enough"), sent.Load() < 500, true)
 		}
-	}).run(t)
+	}).merged().run(t)
 }
 
 func TestQuery_KeyThatOvertakesTheSummariesCountsOnce(t *testing.T) {
@@ -114,7 +114,7 @@ func TestQuery_KeyThatOvertakesTheSummariesCountsOnce(t *testing.T) {
 			}
 		})
 		expectCount(c, coord.QueryRequest{}, 500)
-	}).run(t)
+	}).merged().run(t)
 }
 
 // Each node lacks another key, so all have the same number of entries.
@@ -125,7 +125,7 @@ func TestQuery_CountTrustsNoSummariesThatDiffer(t *testing.T) {
 		putOn(c, "c", ranked(1), "n3", "n1")
 		time.Sleep(time.Second)
 		expectCount(c, coord.QueryRequest{}, 303)
-	}).run(t)
+	}).merged().run(t)
 }
 
 func TestQuery_SummariesCountNoExpiredValue(t *testing.T) {
@@ -135,5 +135,5 @@ func TestQuery_SummariesCountNoExpiredValue(t *testing.T) {
 		storeOn(c, "brief", brief, "n1", "n2", "n3")
 		time.Sleep(2 * time.Second)
 		expectCount(c, coord.QueryRequest{}, 300)
-	}).run(t)
+	}).merged().run(t)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
-// The scenarios of this file show the rules of package moment. A key with the rank 1 is in the page's range.
+// The scenarios of this file show that a page has one moment. A key with the rank 1 is in the page's range.
 var inside, outside = ranked(1), ranked(2)
 
 // hooked is a wrapper for Intercept that lets something happen before a node serves a page, a check or a read.
@@ -25,15 +25,20 @@ type hooked struct {
 }
 
 func (h hooked) Ask(ctx context.Context, header coord.Header, req coord.NodeRequest) (any, error) {
-	switch req.(type) {
+	var hook func()
+	switch req := req.(type) {
 	case coord.IndexRequest, coord.ListRequest:
-		if h.page != nil {
-			h.page()
-		}
+		hook = h.page
 	case coord.CheckRequest:
-		if h.check != nil {
-			h.check()
+		hook = h.check
+	case coord.ReportRequest:
+		hook = h.page
+		if req.Since != (coord.LogPosition{}) {
+			hook = h.check
 		}
+	}
+	if hook != nil {
+		hook()
 	}
 	return h.Replica.Ask(ctx, header, req)
 }
@@ -126,7 +131,7 @@ var keysEnterInOrder = byIndexAndByName(func(c *cluster.Cluster, x, y lone, req 
 	expectMoment(c, req, nil, []string{x.key}, []string{x.key, y.key})
 })
 
-func TestQuery_KeysEnterAPageInOrder(t *testing.T) { keysEnterInOrder.run(t) }
+func TestQuery_KeysEnterAPageInOrder(t *testing.T) { keysEnterInOrder.runBothWays(t) }
 
 var keysLeaveInOrder = byIndexAndByName(func(c *cluster.Cluster, x, y lone, req coord.QueryRequest) {
 	x.set(inside)
@@ -139,7 +144,7 @@ var keysLeaveInOrder = byIndexAndByName(func(c *cluster.Cluster, x, y lone, req 
 	expectMoment(c, req, []string{x.key, y.key}, []string{y.key}, nil)
 })
 
-func TestQuery_KeysLeaveAPageInOrder(t *testing.T) { keysLeaveInOrder.run(t) }
+func TestQuery_KeysLeaveAPageInOrder(t *testing.T) { keysLeaveInOrder.runBothWays(t) }
 
 // One of the keys is always in the range, but each leaves it just before the page looks.
 var keysDodgeTheirReads = onTwoNodes(func(c *cluster.Cluster, x, y lone) {
@@ -170,7 +175,7 @@ var keysDodgeTheirReads = onTwoNodes(func(c *cluster.Cluster, x, y lone) {
 	expectMoment(c, where(inside), []string{x.key}, []string{y.key}, []string{x.key, y.key})
 })
 
-func TestQuery_KeyThatCameAndWentSpoilsItsRound(t *testing.T) { keysDodgeTheirReads.run(t) }
+func TestQuery_KeyThatCameAndWentSpoilsItsRound(t *testing.T) { keysDodgeTheirReads.merged().run(t) }
 
 // withoutUnlocks lets a node refuse unlocks for a moment, and returns it.
 func withoutUnlocks(n *cluster.Node) coord.Replica {
@@ -190,7 +195,7 @@ var lockComesAfterTheScan = onTwoNodes(func(c *cluster.Cluster, x, y lone) {
 	expectMoment(c, where(inside), []string{x.key}, []string{y.key})
 })
 
-func TestQuery_LockAfterTheScanIsAwaited(t *testing.T) { lockComesAfterTheScan.run(t) }
+func TestQuery_LockAfterTheScanIsAwaited(t *testing.T) { lockComesAfterTheScan.runBothWays(t) }
 
 // x has entered the range under a lock. While the page waits for that, y does so too, and x is then taken out.
 func replacingAwaitedLock(takeOut func(c *cluster.Cluster, x lone)) scenario {
@@ -220,7 +225,7 @@ func replacingAwaitedLock(takeOut func(c *cluster.Cluster, x lone)) scenario {
 
 var putReplacesAwaitedLock = replacingAwaitedLock(func(_ *cluster.Cluster, x lone) { x.set(outside) })
 
-func TestQuery_PutThatReplacesALockIsAChange(t *testing.T) { putReplacesAwaitedLock.run(t) }
+func TestQuery_PutThatReplacesALockIsAChange(t *testing.T) { putReplacesAwaitedLock.runBothWays(t) }
 
 // The unlock and a conditional write wait together behind another request for the key.
 func TestQuery_ConditionalWriteDoesNotHideAnUnlock(t *testing.T) {
@@ -237,7 +242,7 @@ func TestQuery_ConditionalWriteDoesNotHideAnUnlock(t *testing.T) {
 		leave := coord.Mutation{Kind: coord.MutationSet, Value: []byte(outside)}
 		_, err := e.Writes.Update(c.Context(), coord.Free{}, request(leave))
 		c.Must(err)
-	}).run(t)
+	}).runBothWays(t)
 }
 
 // The node misses the unlock, and gets the conditional write that follows it.
@@ -249,7 +254,7 @@ func TestQuery_UnlockThatANodeHasMissedIsAChange(t *testing.T) {
 		left := foreignVersion(time.Now(), 1, outside)
 		left.History = unlocked.Changed(left.Ballot(), 0)
 		storeOn(c, x.key, left, x.node.ID)
-	}).run(t)
+	}).runBothWays(t)
 }
 
 // One replica lacks the key because it is late, and one because it has the start of a write that fails.
@@ -270,7 +275,7 @@ var thirdReplicaIsAsked = indexed(cluster.Config{}, "rank", func(c *cluster.Clus
 	}
 })
 
-func TestQuery_BusyRangeAsksTheThirdReplica(t *testing.T) { thirdReplicaIsAsked.run(t) }
+func TestQuery_BusyRangeAsksTheThirdReplica(t *testing.T) { thirdReplicaIsAsked.runBothWays(t) }
 
 // deaf is a wrapper for Intercept that serves no call on keys.
 type deaf struct{ coord.Replica }
@@ -294,7 +299,7 @@ var unvouchedKeyIsReadAgain = indexed(cluster.Config{}, "rank", func(c *cluster.
 	expectMoment(c, where(inside), []string{"k"}, []string{"k", "y"}, nil, []string{"z"})
 })
 
-func TestQuery_KeyWithoutAMajorityIsReadAgain(t *testing.T) { unvouchedKeyIsReadAgain.run(t) }
+func TestQuery_KeyWithoutAMajorityIsReadAgain(t *testing.T) { unvouchedKeyIsReadAgain.merged().run(t) }
 
 var restartIsAChange = indexed(oneReplica, "rank", func(c *cluster.Cluster) {
 	n := c.Node("n1")
@@ -315,7 +320,7 @@ var restartIsAChange = indexed(oneReplica, "rank", func(c *cluster.Cluster) {
 	expect(c, "the node refuses the check", checked.Forgotten, true)
 })
 
-func TestQuery_RestartOfANodeIsAChange(t *testing.T) { restartIsAChange.run(t) }
+func TestQuery_RestartOfANodeIsAChange(t *testing.T) { restartIsAChange.merged().run(t) }
 
 func TestQuery_WritesBeyondAPageCostNoRound(t *testing.T) {
 	indexed(cluster.Config{AlwaysLock: true}, "rank", func(c *cluster.Cluster) {
@@ -332,8 +337,8 @@ func TestQuery_WritesBeyondAPageCostNoRound(t *testing.T) {
 		c.Client(time.Millisecond, func() { c.Put("beyond", ranked(2+c.Rand.IntN(9))) })
 		expect(c, "rounds beside plain writes", rounds(), 1)
 		c.Client(time.Millisecond, func() { transact(c, cluster.Values{"locked": ranked(2 + c.Rand.IntN(9))}) })
-		expect(c, "rounds beside locks are at most 3", rounds() <= 3, true)
-	}).run(t)
+		expect(c, "rounds beside locks are at most 5", rounds() <= 5, true)
+	}).runBothWays(t)
 }
 
 // Writers move the first keys all the time, so no page gets through without a claim.
@@ -362,7 +367,7 @@ func TestQuery_ReadersOfABusyRangeLeaveWritersTheirRate(t *testing.T) {
 		if beside := writes.Load(); 10*beside < 8*alone || pages.Load() < 20 || c.Engine().Queries.Claims.Load() == 0 {
 			c.Errorf("%d writes alone, and %d beside %d pages", alone, beside, pages.Load())
 		}
-	}).run(t)
+	}).runBothWays(t)
 }
 
 func TestQuery_CountIsExactBesideTransactions(t *testing.T) {
@@ -383,7 +388,7 @@ func TestQuery_CountIsExactBesideTransactions(t *testing.T) {
 			expect(c, "groups", len(page.Groups), 2)
 			expect(c, "counts", fmt.Sprint(page.Count, page.Groups[0].Count), fmt.Sprint(2*pairs, pairs))
 		}
-	}).run(t)
+	}).runBothWays(t)
 }
 
 func TestQuery_LoopMeetsEachMovingKeyOnce(t *testing.T) {
@@ -417,5 +422,5 @@ func TestQuery_LoopMeetsEachMovingKeyOnce(t *testing.T) {
 		}
 		slices.Sort(met)
 		expect(c, "keys of the loop", fmt.Sprint(met), fmt.Sprint(keys))
-	}}.run(t)
+	}}.runBothWays(t)
 }

@@ -289,7 +289,7 @@ func (r OnlyCatalog) Ask(ctx context.Context, h coord.Header, req coord.NodeRequ
 	switch req.(type) {
 	case coord.ScanRequest, coord.ListRequest, coord.ClaimRangeRequest, coord.GarbageRequest,
 		coord.SnapshotRequest, coord.JournalRequest, coord.IncarnationRequest, coord.EndClaimsRequest,
-		coord.IndexRequest, coord.CheckRequest:
+		coord.IndexRequest, coord.CheckRequest, coord.ReportRequest, coord.WalkRequest, coord.DoubtRequest:
 		return nil, coord.ErrReplicaUnavailable
 	}
 	return r.Replica.Ask(ctx, h, req)

@@ -59,7 +59,7 @@ var unbuiltIndexServesNoPart = scenario{quietly, func(c *cluster.Cluster) {
 	expectFound(c, byRank(10), keys...)
 }}
 
-func TestQuery_UnbuiltIndexServesNoPart(t *testing.T) { unbuiltIndexServesNoPart.run(t) }
+func TestQuery_UnbuiltIndexServesNoPart(t *testing.T) { unbuiltIndexServesNoPart.runBothWays(t) }
 
 var unknownIndexIsNotEmpty = indexed(oneReplica, "rank", func(c *cluster.Cluster) {
 	store := c.Node("n1").Store()
@@ -67,12 +67,16 @@ var unknownIndexIsNotEmpty = indexed(oneReplica, "rank", func(c *cluster.Cluster
 		req.Index++
 		return coord.Ask(ctx, store, h, req)
 	}
-	c.Node("n1").Intercept(cluster.Override(store, askForAnother))
+	walkAnother := func(ctx context.Context, h coord.Header, req coord.ReportRequest) (coord.Report, error) {
+		req.Ranges[0].Index++
+		return coord.Ask(ctx, store, h, req)
+	}
+	c.Node("n1").Intercept(cluster.Override(cluster.Override(store, askForAnother), walkAnother))
 	_, err := c.Query(byRank(10))
 	expectError(c, "a query of a node that lacks the definition", err, coord.ErrIndexBuilding)
 })
 
-func TestQuery_UnknownIndexIsNotEmpty(t *testing.T) { unknownIndexIsNotEmpty.run(t) }
+func TestQuery_UnknownIndexIsNotEmpty(t *testing.T) { unknownIndexIsNotEmpty.runBothWays(t) }
 
 func TestQuery_NewBuildDisturbsNoQuery(t *testing.T) {
 	indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
@@ -85,7 +89,7 @@ func TestQuery_NewBuildDisturbsNoQuery(t *testing.T) {
 
 		finish()
 		expect(c, "fields in use after the build", len(expectFound(c, where(value), "k").Index.Fields), 2)
-	}).run(t)
+	}).runBothWays(t)
 }
 
 func TestQuery_ReturningNodeBuildsAndDropsByItself(t *testing.T) {

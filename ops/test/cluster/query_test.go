@@ -101,7 +101,7 @@ var entriesFollowWrites = indexed(cluster.Config{}, "rank", func(c *cluster.Clus
 	expectFound(c, where(ranked(3)), "a", "b")
 })
 
-func TestQuery_EntriesFollowWrites(t *testing.T) { entriesFollowWrites.run(t) }
+func TestQuery_EntriesFollowWrites(t *testing.T) { entriesFollowWrites.runBothWays(t) }
 
 func transact(c *cluster.Cluster, values cluster.Values) {
 	write := func(cluster.Values) cluster.Values { return values }
@@ -118,7 +118,9 @@ var entriesExpireWithTheirValues = indexed(cluster.Config{}, "rank", func(c *clu
 	expect(c, "reads", expectFound(c, byRank(10), "renewed").Cost.Reads, 0)
 })
 
-func TestQuery_EntriesExpireWithTheirValues(t *testing.T) { entriesExpireWithTheirValues.run(t) }
+func TestQuery_EntriesExpireWithTheirValues(t *testing.T) {
+	entriesExpireWithTheirValues.runBothWays(t)
+}
 
 // noUnlocks is a wrapper for Intercept that stores a client's key only with a lock.
 type noUnlocks struct{ coord.Replica }
@@ -159,7 +161,9 @@ var lockedKeysAreInTheirNewPlaces = indexed(cluster.Config{AlwaysLock: true}, "r
 	expectFound(c, where(ranked(9)), "created")
 })
 
-func TestQuery_LockedKeysAreInTheirNewPlaces(t *testing.T) { lockedKeysAreInTheirNewPlaces.run(t) }
+func TestQuery_LockedKeysAreInTheirNewPlaces(t *testing.T) {
+	lockedKeysAreInTheirNewPlaces.runBothWays(t)
+}
 
 // One node misses a transaction, and one or both of the others keep its lock. Each node plays each role, because a page
 // asks one for entries, one for a digest, and may spare the third.
@@ -172,7 +176,7 @@ var opaqueOnOneNodeIsEnough = indexed(cluster.Config{AlwaysLock: true}, "rank", 
 	}
 })
 
-func TestQuery_OpaqueOnOneNodeIsEnough(t *testing.T) { opaqueOnOneNodeIsEnough.run(t) }
+func TestQuery_OpaqueOnOneNodeIsEnough(t *testing.T) { opaqueOnOneNodeIsEnough.runBothWays(t) }
 
 var crowdedKeyIsFoundOnce = indexed(cluster.Config{}, "tags[]", func(c *cluster.Cluster) {
 	keys := c.Fill("k", 6, withTags(1))
@@ -180,7 +184,7 @@ var crowdedKeyIsFoundOnce = indexed(cluster.Config{}, "tags[]", func(c *cluster.
 	expectFound(c, byTag(2), keys...)
 })
 
-func TestQuery_CrowdedKeyIsFoundOnce(t *testing.T) { crowdedKeyIsFoundOnce.run(t) }
+func TestQuery_CrowdedKeyIsFoundOnce(t *testing.T) { crowdedKeyIsFoundOnce.runBothWays(t) }
 
 // afterFirstPage lets something happen when a node has made its first page. The node's pages have no values.
 func afterFirstPage(n *cluster.Node, event func()) {
@@ -211,7 +215,9 @@ var continuedPageKeepsOpaque = indexed(cluster.Config{ReplicationFactor: 1}, "ta
 	expectFound(c, byTag(15), keys...)
 })
 
-func TestQuery_ContinuedPageKeepsItsOpaqueKeys(t *testing.T) { continuedPageKeepsOpaque.run(t) }
+func TestQuery_ContinuedPageKeepsItsOpaqueKeys(t *testing.T) {
+	continuedPageKeepsOpaque.merged().run(t)
+}
 
 var valueBelongsToItsEntry = indexed(oneReplica, "rank", func(c *cluster.Cluster) {
 	c.Put("k", ranked(1))
@@ -221,7 +227,7 @@ var valueBelongsToItsEntry = indexed(oneReplica, "rank", func(c *cluster.Cluster
 	expectFound(c, req)
 })
 
-func TestQuery_ValueBelongsToItsEntry(t *testing.T) { valueBelongsToItsEntry.run(t) }
+func TestQuery_ValueBelongsToItsEntry(t *testing.T) { valueBelongsToItsEntry.merged().run(t) }
 
 var queryNeedsThreeOfFive = indexed(cluster.Config{Nodes: 5, ReplicationFactor: 5}, "rank", func(c *cluster.Cluster) {
 	putOn(c, "k", ranked(1), "n1", "n2", "n3")
@@ -233,7 +239,7 @@ var queryNeedsThreeOfFive = indexed(cluster.Config{Nodes: 5, ReplicationFactor: 
 	expectFound(c, byRank(10), "k")
 })
 
-func TestQuery_NeedsThreeOfFiveReplicas(t *testing.T) { queryNeedsThreeOfFive.run(t) }
+func TestQuery_NeedsThreeOfFiveReplicas(t *testing.T) { queryNeedsThreeOfFive.runBothWays(t) }
 
 // The first pages of n1 have only outdated entries.
 var staleEntriesEndNoQuery = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
@@ -246,7 +252,7 @@ var staleEntriesEndNoQuery = indexed(cluster.Config{}, "rank", func(c *cluster.C
 	expectFound(c, byRank(2), keys...)
 })
 
-func TestQuery_StaleEntriesEndNoQuery(t *testing.T) { staleEntriesEndNoQuery.run(t) }
+func TestQuery_StaleEntriesEndNoQuery(t *testing.T) { staleEntriesEndNoQuery.runBothWays(t) }
 
 // Two nodes have each missed every other key, so their pages together exceed the limit.
 var cursorFollowsTheLastResult = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
@@ -258,7 +264,7 @@ var cursorFollowsTheLastResult = indexed(cluster.Config{}, "rank", func(c *clust
 	expectFound(c, byRank(2), keys...)
 })
 
-func TestQuery_CursorFollowsTheLastResult(t *testing.T) { cursorFollowsTheLastResult.run(t) }
+func TestQuery_CursorFollowsTheLastResult(t *testing.T) { cursorFollowsTheLastResult.runBothWays(t) }
 
 // resultsLast has a query find the keys x and y, which a failed write has left on n1 alone.
 func resultsLast(fail func(*cluster.Cluster)) scenario {
@@ -276,14 +282,14 @@ var resultOfFailedPutLasts = resultsLast(func(c *cluster.Cluster) {
 	putOn(c, "y", ranked(1), "n1")
 })
 
-func TestQuery_ResultOfFailedPutLasts(t *testing.T) { resultOfFailedPutLasts.run(t) }
+func TestQuery_ResultOfFailedPutLasts(t *testing.T) { resultOfFailedPutLasts.runBothWays(t) }
 
 var resultOfUndecidedRoundLasts = resultsLast(func(c *cluster.Cluster) {
 	round := abandonRound(c, "n1", "n2")
 	round.propose(coord.Version{Head: round.ballot, Value: []byte(ranked(1))}, []string{"n1"})
 })
 
-func TestQuery_ResultOfUndecidedRoundLasts(t *testing.T) { resultOfUndecidedRoundLasts.run(t) }
+func TestQuery_ResultOfUndecidedRoundLasts(t *testing.T) { resultOfUndecidedRoundLasts.runBothWays(t) }
 
 // beginWithoutCopies starts a migration that stays in progress.
 func beginWithoutCopies(c *cluster.Cluster, begin func() coord.Migration) {
@@ -309,7 +315,7 @@ var queryNeedsBothRings = indexed(onePartition, "rank", func(c *cluster.Cluster)
 	expect(c, "a majority of the new replicas has the result", copiesOnDisk(c) >= 2, true)
 })
 
-func TestQuery_NeedsBothRings(t *testing.T) { queryNeedsBothRings.run(t) }
+func TestQuery_NeedsBothRings(t *testing.T) { queryNeedsBothRings.runBothWays(t) }
 
 var lostDiskHidesNoKey = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
 	putOn(c, "k", ranked(1), "n1", "n2")
@@ -323,7 +329,7 @@ var lostDiskHidesNoKey = indexed(cluster.Config{}, "rank", func(c *cluster.Clust
 	expectFound(c, byRank(10), "k")
 })
 
-func TestQuery_LostDiskHidesNoKey(t *testing.T) { lostDiskHidesNoKey.run(t) }
+func TestQuery_LostDiskHidesNoKey(t *testing.T) { lostDiskHidesNoKey.runBothWays(t) }
 
 // putJobsOn gives some nodes many keys with one version.
 func putJobsOn(c *cluster.Cluster, count int, v coord.Version, ids ...string) {
@@ -353,7 +359,7 @@ func TestQuery_OutdatedEntriesCauseNoReads(t *testing.T) {
 		cost := expectFound(c, where(ranked(1)), "last").Cost
 		expect(c, "the query has met outdated entries", cost.Visited > 10, true)
 		expect(c, "reads", cost.Reads, 0)
-	}).run(t)
+	}).merged().run(t)
 }
 
 func TestQuery_EndsMoreAbandonedLocksThanAPageCanName(t *testing.T) {
@@ -369,5 +375,5 @@ func TestQuery_EndsMoreAbandonedLocksThanAPageCanName(t *testing.T) {
 		c.Must(err)
 		expect(c, "keys", all.Count, keys)
 		expect(c, "reads of the next query", expectFound(c, where(ranked(2))).Cost.Reads, 0)
-	}).run(t)
+	}).runBothWays(t)
 }

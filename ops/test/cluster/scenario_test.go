@@ -25,6 +25,19 @@ func (s scenario) run(t *testing.T) {
 	cluster.Run(t, s.config, s.script)
 }
 
+// merged returns the scenario in a cluster that has not finished its upgrade, and so merges the entries of its pages.
+func (s scenario) merged() scenario {
+	s.config.BeforeUpgrade = true
+	return s
+}
+
+// runBothWays runs a scenario with readings, and with merged pages.
+func (s scenario) runBothWays(t *testing.T) {
+	t.Parallel()
+	t.Run("with readings", s.run)
+	t.Run("with merged pages", s.merged().run)
+}
+
 // runOnBothPaths runs a scenario with transactions as in production, and again with locks for all of them.
 func (s scenario) runOnBothPaths(t *testing.T) {
 	t.Parallel()

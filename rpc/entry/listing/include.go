@@ -156,10 +156,38 @@ func distinctKeys(all []Referred) (keys []string, _ error) {
 	return slices.Compact(keys), nil
 }
 
-// include sets the Included and the Records of a page's Matches. The page must have its values. The records have at
-// most room bytes, unless there is only one.
+// listFunc reads some keys at the moment of a page.
+type listFunc = func(coord.KeysRequest) (coord.KeysPage, error)
+
+// inclusion returns how the engine sets the Included and the Records of a page's Matches, or nil if the query includes
+// nothing. The records have at most room bytes, unless there is only one.
+func (l *Lister) inclusion(ctx context.Context, m coord.Meter, q *Query, room int, matches *Matches) *coord.Inclusion {
+	if len(q.Include) == 0 {
+		return nil
+	}
+	short := room < maxPageBytes
+	if q.Loop && !short {
+		room = coord.MaxWholeBytes // The caller cannot choose the size of a loop's pages.
+	}
+
+	inclusion := &coord.Inclusion{Follow: func(page *coord.QueryPage, list listFunc) error {
+		if short && page.Full {
+			return ErrNotShort
+		}
+		*matches = Matches{}
+		read := func(keys []string) (coord.KeysPage, error) { return l.readRecords(ctx, m, list, q.Tenant, keys, room) }
+		return l.include(ctx, m, q, page, read, matches)
+	}}
+	for _, r := range q.Include {
+		inclusion.Prefixes = append(inclusion.Prefixes, r.Prefix)
+	}
+	return inclusion
+}
+
+// include sets the Included and the Records of a page's Matches. The page must have its values.
 func (l *Lister) include(
-	ctx context.Context, m coord.Meter, q *Query, page *coord.QueryPage, room int, matches *Matches,
+	ctx context.Context, m coord.Meter, q *Query, page *coord.QueryPage,
+	read func(keys []string) (coord.KeysPage, error), matches *Matches,
 ) (err error) {
 	parse := func() { matches.Included, err = referred(q.Include, page) }
 	if Bytes(&coord.KeysPage{Values: page.Values}) <= coord.CheapBytes {
@@ -175,16 +203,16 @@ func (l *Lister) include(
 		return err
 	}
 
-	if matches.Records, err = l.readRecords(ctx, m, q.Tenant, keys, room); err != nil {
+	if matches.Records, err = read(keys); err != nil {
 		return err
 	}
 	others := l.otherSpellings(ctx, q, matches.Included)
 	if lacksOneOf(&matches.Records, others) {
-		// The keys that were found are read again, because two reads could show half of a transaction.
+		// The keys that were found are read again, so that the size of all records has one limit.
 		if keys, err = withOthers(keys, others); err != nil {
 			return err
 		}
-		if matches.Records, err = l.readRecords(ctx, m, q.Tenant, keys, room); err != nil {
+		if matches.Records, err = read(keys); err != nil {
 			return err
 		}
 	}
@@ -282,7 +310,7 @@ func (m *Matches) resolve(others map[referredKey][]string) {
 
 // readRecords reads some keys at one moment, under the caller's grants. Each costs as much as a get.
 func (l *Lister) readRecords(
-	ctx context.Context, m coord.Meter, tenant string, keys []string, room int,
+	ctx context.Context, m coord.Meter, list listFunc, tenant string, keys []string, room int,
 ) (coord.KeysPage, error) {
 	if err := m.Pace(ctx, coord.Operations(len(keys))); err != nil {
 		return coord.KeysPage{}, err
@@ -293,7 +321,7 @@ func (l *Lister) readRecords(
 		Tenant: tenant, Keys: keys, Limit: len(keys) + 1, MaxBytes: room,
 		OneMoment: true, Whole: true, Values: true, Metadata: true,
 	}
-	records, err := l.List(ctx, m, r)
+	records, err := list(r)
 	if err == nil {
 		err = l.showAll(ctx, m, &r, &records)
 	}

@@ -111,18 +111,12 @@ func (l *Lister) matches(ctx context.Context, q *Query, maxKeys, maxBytes int) (
 	var m Matches
 	kind := limit.Page{Query: true, Continues: after != nil || q.AfterKey != ""}
 	err = l.meteredUntil(ctx, q.Tenant, kind, limit.Within(ctx, timeout), func(meter *limit.Meter) error {
+		request.Include = l.inclusion(ctx, meter, q, maxBytes, &m)
 		page, err = l.Query(ctx, meter, request)
-		switch {
-		case err != nil:
-			return err
-		case short && page.Full:
+		if err == nil && short && page.Full {
 			return ErrNotShort // Two short pages would show two moments.
-		case len(q.Include) == 0:
-			return nil
-		case q.Loop && !short:
-			maxBytes = coord.MaxWholeBytes // The caller cannot choose the size of a loop's pages.
 		}
-		return l.include(ctx, meter, q, &page, maxBytes, &m)
+		return err
 	})
 	if short && q.walksOn() && err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return Matches{}, ErrNotShort // A request of its own has more time.

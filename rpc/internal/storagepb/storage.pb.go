@@ -2673,29 +2673,34 @@ type ScanRequest struct {
 	Snapshot    uint64                 `protobuf:"fixed64,12,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                         // A scan with a snapshot reads from that snapshot.
 	// The order is a coord.Order, and the next three fields are those of coord.ListRequest. The status FAILED_PRECONDITION
 	// means that the index by name is incomplete.
-	Order         uint32   `protobuf:"varint,13,opt,name=order,proto3" json:"order,omitempty"`
-	Start         string   `protobuf:"bytes,14,opt,name=start,proto3" json:"start,omitempty"`
-	End           string   `protobuf:"bytes,15,opt,name=end,proto3" json:"end,omitempty"`
-	Skip          []string `protobuf:"bytes,16,rep,name=skip,proto3" json:"skip,omitempty"`
-	Brief         bool     `protobuf:"varint,18,opt,name=brief,proto3" json:"brief,omitempty"`                             // The response may have brief instead of items.
-	Delimiter     string   `protobuf:"bytes,19,opt,name=delimiter,proto3" json:"delimiter,omitempty"`                      // With brief, the node may leave a folder after its first live key.
-	ReceiptTtl    int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
-	ForClient     bool     `protobuf:"varint,20,opt,name=for_client,json=forClient,proto3" json:"for_client,omitempty"`    // The scan takes the slots of its keyspace, and not those of background work.
-	MaxVisited    uint32   `protobuf:"varint,21,opt,name=max_visited,json=maxVisited,proto3" json:"max_visited,omitempty"` // If not 0, the page ends once ScanResponse.visited has reached this number.
-	Claim         int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // the transaction of a coord.Claim
-	ClaimFor      int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
-	Journal       bool     `protobuf:"varint,32,opt,name=journal,proto3" json:"journal,omitempty"`                         // The response has journal instead of items.
-	Records       bool     `protobuf:"varint,60,opt,name=records,proto3" json:"records,omitempty"`                         // With snapshot, the page also has the records of explicit idempotency keys.
-	Incarnation   bool     `protobuf:"varint,35,opt,name=incarnation,proto3" json:"incarnation,omitempty"`                 // The response needs only at.incarnation.
-	SkipsGaps     bool     `protobuf:"varint,36,opt,name=skips_gaps,json=skipsGaps,proto3" json:"skips_gaps,omitempty"`    // With brief, the node may leave out the names that Hide has reported.
-	Digest        bool     `protobuf:"varint,34,opt,name=digest,proto3" json:"digest,omitempty"`                           // With brief, the response may have digest instead of the items.
-	Tokens        []uint64 `protobuf:"fixed64,33,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`                   // ascending; if there are any, the node may leave out the keys at other tokens
-	Index         uint64   `protobuf:"fixed64,41,opt,name=index,proto3" json:"index,omitempty"`                            // if not 0, this is a coord.IndexRequest, whose names of entries may be any bytes
-	Fixed         [][]byte `protobuf:"bytes,42,rep,name=fixed,proto3" json:"fixed,omitempty"`
-	SkipsLocks    bool     `protobuf:"varint,43,opt,name=skips_locks,json=skipsLocks,proto3" json:"skips_locks,omitempty"` // With index, the response may leave out the marks of locked keys.
-	Keys          []string `protobuf:"bytes,44,rep,name=keys,proto3" json:"keys,omitempty"`                                // ascending; coord.ListRequest.Keys, whose tokens are in tokens
-	LookBack      int64    `protobuf:"varint,45,opt,name=look_back,json=lookBack,proto3" json:"look_back,omitempty"`       // nanoseconds; if not 0, the response has quiet
-	CheckSince    *Moment  `protobuf:"bytes,46,opt,name=check_since,json=checkSince,proto3" json:"check_since,omitempty"`  // if set, this is a coord.CheckRequest, and the response has check instead of items
+	Order       uint32   `protobuf:"varint,13,opt,name=order,proto3" json:"order,omitempty"`
+	Start       string   `protobuf:"bytes,14,opt,name=start,proto3" json:"start,omitempty"`
+	End         string   `protobuf:"bytes,15,opt,name=end,proto3" json:"end,omitempty"`
+	Skip        []string `protobuf:"bytes,16,rep,name=skip,proto3" json:"skip,omitempty"`
+	Brief       bool     `protobuf:"varint,18,opt,name=brief,proto3" json:"brief,omitempty"`                             // The response may have brief instead of items.
+	Delimiter   string   `protobuf:"bytes,19,opt,name=delimiter,proto3" json:"delimiter,omitempty"`                      // With brief, the node may leave a folder after its first live key.
+	ReceiptTtl  int64    `protobuf:"varint,17,opt,name=receipt_ttl,json=receiptTtl,proto3" json:"receipt_ttl,omitempty"` // With dead_for, the scan also lists the receipts without an expiry that are this many nanoseconds old.
+	ForClient   bool     `protobuf:"varint,20,opt,name=for_client,json=forClient,proto3" json:"for_client,omitempty"`    // The scan takes the slots of its keyspace, and not those of background work.
+	MaxVisited  uint32   `protobuf:"varint,21,opt,name=max_visited,json=maxVisited,proto3" json:"max_visited,omitempty"` // If not 0, the page ends once ScanResponse.visited has reached this number.
+	Claim       int64    `protobuf:"varint,30,opt,name=claim,proto3" json:"claim,omitempty"`                             // the transaction of a coord.Claim
+	ClaimFor    int64    `protobuf:"varint,31,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`       // nanoseconds
+	Journal     bool     `protobuf:"varint,32,opt,name=journal,proto3" json:"journal,omitempty"`                         // The response has journal instead of items.
+	Records     bool     `protobuf:"varint,60,opt,name=records,proto3" json:"records,omitempty"`                         // With snapshot, the page also has the records of explicit idempotency keys.
+	Incarnation bool     `protobuf:"varint,35,opt,name=incarnation,proto3" json:"incarnation,omitempty"`                 // The response needs only at.incarnation.
+	SkipsGaps   bool     `protobuf:"varint,36,opt,name=skips_gaps,json=skipsGaps,proto3" json:"skips_gaps,omitempty"`    // With brief, the node may leave out the names that Hide has reported.
+	Digest      bool     `protobuf:"varint,34,opt,name=digest,proto3" json:"digest,omitempty"`                           // With brief, the response may have digest instead of the items.
+	Tokens      []uint64 `protobuf:"fixed64,33,rep,packed,name=tokens,proto3" json:"tokens,omitempty"`                   // ascending; if there are any, the node may leave out the keys at other tokens
+	Index       uint64   `protobuf:"fixed64,41,opt,name=index,proto3" json:"index,omitempty"`                            // if not 0, this is a coord.IndexRequest, whose names of entries may be any bytes
+	Fixed       [][]byte `protobuf:"bytes,42,rep,name=fixed,proto3" json:"fixed,omitempty"`
+	SkipsLocks  bool     `protobuf:"varint,43,opt,name=skips_locks,json=skipsLocks,proto3" json:"skips_locks,omitempty"` // With index, the response may leave out the marks of locked keys.
+	Keys        []string `protobuf:"bytes,44,rep,name=keys,proto3" json:"keys,omitempty"`                                // ascending; coord.ListRequest.Keys, whose tokens are in tokens
+	LookBack    int64    `protobuf:"varint,45,opt,name=look_back,json=lookBack,proto3" json:"look_back,omitempty"`       // nanoseconds; if not 0, the response has quiet
+	CheckSince  *Moment  `protobuf:"bytes,46,opt,name=check_since,json=checkSince,proto3" json:"check_since,omitempty"`  // if set, this is a coord.CheckRequest, and the response has check instead of items
+	// Since cluster version 9, a message may have one of the requests of a reading, beside its epoch and generation.
+	Report        *ReportRequest `protobuf:"bytes,61,opt,name=report,proto3" json:"report,omitempty"`
+	Doubt         *DoubtRequest  `protobuf:"bytes,62,opt,name=doubt,proto3" json:"doubt,omitempty"`
+	Walk          *WalkRequest   `protobuf:"bytes,63,opt,name=walk,proto3" json:"walk,omitempty"`
+	EndWalk       uint64         `protobuf:"fixed64,64,opt,name=end_walk,json=endWalk,proto3" json:"end_walk,omitempty"` // the snapshot to release
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2975,6 +2980,34 @@ func (x *ScanRequest) GetCheckSince() *Moment {
 	return nil
 }
 
+func (x *ScanRequest) GetReport() *ReportRequest {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetDoubt() *DoubtRequest {
+	if x != nil {
+		return x.Doubt
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetWalk() *WalkRequest {
+	if x != nil {
+		return x.Walk
+	}
+	return nil
+}
+
+func (x *ScanRequest) GetEndWalk() uint64 {
+	if x != nil {
+		return x.EndWalk
+	}
+	return 0
+}
+
 // Moment is a reading of the node's own clock.
 type Moment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3100,8 +3133,12 @@ type ScanResponse struct {
 	Check           *Check                 `protobuf:"bytes,37,opt,name=check,proto3" json:"check,omitempty"`
 	SummaryItems    uint32                 `protobuf:"varint,38,opt,name=summary_items,json=summaryItems,proto3" json:"summary_items,omitempty"` // coord.ScanPage.Summary, beside a digest
 	SummaryFirstEnd int64                  `protobuf:"varint,39,opt,name=summary_first_end,json=summaryFirstEnd,proto3" json:"summary_first_end,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The responses to the requests of a reading.
+	Report        *Report  `protobuf:"bytes,61,opt,name=report,proto3" json:"report,omitempty"`
+	Doubted       []uint32 `protobuf:"varint,62,rep,packed,name=doubted,proto3" json:"doubted,omitempty"`
+	Walked        *Walked  `protobuf:"bytes,63,opt,name=walked,proto3" json:"walked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanResponse) Reset() {
@@ -3251,6 +3288,27 @@ func (x *ScanResponse) GetSummaryFirstEnd() int64 {
 		return x.SummaryFirstEnd
 	}
 	return 0
+}
+
+func (x *ScanResponse) GetReport() *Report {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+func (x *ScanResponse) GetDoubted() []uint32 {
+	if x != nil {
+		return x.Doubted
+	}
+	return nil
+}
+
+func (x *ScanResponse) GetWalked() *Walked {
+	if x != nil {
+		return x.Walked
+	}
+	return nil
 }
 
 // Check is a coord.CheckResponse, without the fields that a page has too.
@@ -6512,6 +6570,1798 @@ func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
 	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{79}
 }
 
+type ReportRequest struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace         string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Division         uint64                 `protobuf:"fixed64,2,opt,name=division,proto3" json:"division,omitempty"`
+	Starts           []uint64               `protobuf:"fixed64,3,rep,packed,name=starts,proto3" json:"starts,omitempty"`      // of the division, unless the node knows it
+	Stretches        []uint32               `protobuf:"varint,4,rep,packed,name=stretches,proto3" json:"stretches,omitempty"` // the part of each start
+	Parts            []uint32               `protobuf:"varint,5,rep,packed,name=parts,proto3" json:"parts,omitempty"`
+	Ranges           []*Rows                `protobuf:"bytes,6,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Reverse          bool                   `protobuf:"varint,7,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	Tail             int64                  `protobuf:"varint,8,opt,name=tail,proto3" json:"tail,omitempty"`
+	Narrow           bool                   `protobuf:"varint,9,opt,name=narrow,proto3" json:"narrow,omitempty"`
+	SinceIncarnation uint64                 `protobuf:"varint,10,opt,name=since_incarnation,json=sinceIncarnation,proto3" json:"since_incarnation,omitempty"`
+	SinceChanges     uint64                 `protobuf:"varint,11,opt,name=since_changes,json=sinceChanges,proto3" json:"since_changes,omitempty"`
+	Claim            int64                  `protobuf:"varint,12,opt,name=claim,proto3" json:"claim,omitempty"`
+	ClaimFor         int64                  `protobuf:"varint,13,opt,name=claim_for,json=claimFor,proto3" json:"claim_for,omitempty"`
+	Walk             *Walk                  `protobuf:"bytes,14,opt,name=walk,proto3" json:"walk,omitempty"`
+	NarrowTo         []byte                 `protobuf:"bytes,15,opt,name=narrow_to,json=narrowTo,proto3" json:"narrow_to,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *ReportRequest) Reset() {
+	*x = ReportRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportRequest) ProtoMessage() {}
+
+func (x *ReportRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
+func (*ReportRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *ReportRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *ReportRequest) GetDivision() uint64 {
+	if x != nil {
+		return x.Division
+	}
+	return 0
+}
+
+func (x *ReportRequest) GetStarts() []uint64 {
+	if x != nil {
+		return x.Starts
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetStretches() []uint32 {
+	if x != nil {
+		return x.Stretches
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetParts() []uint32 {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetRanges() []*Rows {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *ReportRequest) GetTail() int64 {
+	if x != nil {
+		return x.Tail
+	}
+	return 0
+}
+
+func (x *ReportRequest) GetNarrow() bool {
+	if x != nil {
+		return x.Narrow
+	}
+	return false
+}
+
+func (x *ReportRequest) GetSinceIncarnation() uint64 {
+	if x != nil {
+		return x.SinceIncarnation
+	}
+	return 0
+}
+
+func (x *ReportRequest) GetSinceChanges() uint64 {
+	if x != nil {
+		return x.SinceChanges
+	}
+	return 0
+}
+
+func (x *ReportRequest) GetClaim() int64 {
+	if x != nil {
+		return x.Claim
+	}
+	return 0
+}
+
+func (x *ReportRequest) GetClaimFor() int64 {
+	if x != nil {
+		return x.ClaimFor
+	}
+	return 0
+}
+
+func (x *ReportRequest) GetWalk() *Walk {
+	if x != nil {
+		return x.Walk
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetNarrowTo() []byte {
+	if x != nil {
+		return x.NarrowTo
+	}
+	return nil
+}
+
+type Rows struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Prefix        []byte                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Index         uint64                 `protobuf:"fixed64,3,opt,name=index,proto3" json:"index,omitempty"`
+	Fixed         [][]byte               `protobuf:"bytes,4,rep,name=fixed,proto3" json:"fixed,omitempty"`
+	Start         []byte                 `protobuf:"bytes,5,opt,name=start,proto3" json:"start,omitempty"`
+	End           []byte                 `protobuf:"bytes,6,opt,name=end,proto3" json:"end,omitempty"`
+	Keys          []string               `protobuf:"bytes,7,rep,name=keys,proto3" json:"keys,omitempty"`
+	Tokens        []uint64               `protobuf:"fixed64,8,rep,packed,name=tokens,proto3" json:"tokens,omitempty"` // one for each key
+	AllDatabases  bool                   `protobuf:"varint,9,opt,name=all_databases,json=allDatabases,proto3" json:"all_databases,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rows) Reset() {
+	*x = Rows{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rows) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rows) ProtoMessage() {}
+
+func (x *Rows) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rows.ProtoReflect.Descriptor instead.
+func (*Rows) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *Rows) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *Rows) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *Rows) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *Rows) GetFixed() [][]byte {
+	if x != nil {
+		return x.Fixed
+	}
+	return nil
+}
+
+func (x *Rows) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *Rows) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+func (x *Rows) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Rows) GetTokens() []uint64 {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+func (x *Rows) GetAllDatabases() bool {
+	if x != nil {
+		return x.AllDatabases
+	}
+	return false
+}
+
+type Report struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LacksDivision bool                   `protobuf:"varint,1,opt,name=lacks_division,json=lacksDivision,proto3" json:"lacks_division,omitempty"`
+	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Position      uint64                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
+	Digests       []uint64               `protobuf:"fixed64,4,rep,packed,name=digests,proto3" json:"digests,omitempty"`
+	Counting      bool                   `protobuf:"varint,5,opt,name=counting,proto3" json:"counting,omitempty"`
+	Changes       []*LoggedChange        `protobuf:"bytes,6,rep,name=changes,proto3" json:"changes,omitempty"`
+	Reach         int64                  `protobuf:"varint,7,opt,name=reach,proto3" json:"reach,omitempty"`
+	Ended         int64                  `protobuf:"varint,8,opt,name=ended,proto3" json:"ended,omitempty"`
+	Rest          int64                  `protobuf:"varint,9,opt,name=rest,proto3" json:"rest,omitempty"`
+	Busy          int64                  `protobuf:"varint,10,opt,name=busy,proto3" json:"busy,omitempty"`
+	Visited       uint64                 `protobuf:"varint,11,opt,name=visited,proto3" json:"visited,omitempty"`
+	Locks         []*LockedVersion       `protobuf:"bytes,12,rep,name=locks,proto3" json:"locks,omitempty"`
+	MoreLocks     bool                   `protobuf:"varint,13,opt,name=more_locks,json=moreLocks,proto3" json:"more_locks,omitempty"`
+	Walked        *Walked                `protobuf:"bytes,14,opt,name=walked,proto3" json:"walked,omitempty"`
+	Older         bool                   `protobuf:"varint,15,opt,name=older,proto3" json:"older,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Report) Reset() {
+	*x = Report{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Report) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Report) ProtoMessage() {}
+
+func (x *Report) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Report.ProtoReflect.Descriptor instead.
+func (*Report) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *Report) GetLacksDivision() bool {
+	if x != nil {
+		return x.LacksDivision
+	}
+	return false
+}
+
+func (x *Report) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *Report) GetPosition() uint64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+func (x *Report) GetDigests() []uint64 {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
+func (x *Report) GetCounting() bool {
+	if x != nil {
+		return x.Counting
+	}
+	return false
+}
+
+func (x *Report) GetChanges() []*LoggedChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *Report) GetReach() int64 {
+	if x != nil {
+		return x.Reach
+	}
+	return 0
+}
+
+func (x *Report) GetEnded() int64 {
+	if x != nil {
+		return x.Ended
+	}
+	return 0
+}
+
+func (x *Report) GetRest() int64 {
+	if x != nil {
+		return x.Rest
+	}
+	return 0
+}
+
+func (x *Report) GetBusy() int64 {
+	if x != nil {
+		return x.Busy
+	}
+	return 0
+}
+
+func (x *Report) GetVisited() uint64 {
+	if x != nil {
+		return x.Visited
+	}
+	return 0
+}
+
+func (x *Report) GetLocks() []*LockedVersion {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+func (x *Report) GetMoreLocks() bool {
+	if x != nil {
+		return x.MoreLocks
+	}
+	return false
+}
+
+func (x *Report) GetWalked() *Walked {
+	if x != nil {
+		return x.Walked
+	}
+	return nil
+}
+
+func (x *Report) GetOlder() bool {
+	if x != nil {
+		return x.Older
+	}
+	return false
+}
+
+type LoggedChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Part          uint32                 `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"`
+	Age           int64                  `protobuf:"varint,3,opt,name=age,proto3" json:"age,omitempty"`
+	Before        *LoggedVersion         `protobuf:"bytes,4,opt,name=before,proto3" json:"before,omitempty"`
+	After         *LoggedVersion         `protobuf:"bytes,5,opt,name=after,proto3" json:"after,omitempty"`
+	Passed        bool                   `protobuf:"varint,6,opt,name=passed,proto3" json:"passed,omitempty"`
+	Skips         bool                   `protobuf:"varint,7,opt,name=skips,proto3" json:"skips,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoggedChange) Reset() {
+	*x = LoggedChange{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoggedChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoggedChange) ProtoMessage() {}
+
+func (x *LoggedChange) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoggedChange.ProtoReflect.Descriptor instead.
+func (*LoggedChange) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *LoggedChange) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *LoggedChange) GetPart() uint32 {
+	if x != nil {
+		return x.Part
+	}
+	return 0
+}
+
+func (x *LoggedChange) GetAge() int64 {
+	if x != nil {
+		return x.Age
+	}
+	return 0
+}
+
+func (x *LoggedChange) GetBefore() *LoggedVersion {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *LoggedChange) GetAfter() *LoggedVersion {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *LoggedChange) GetPassed() bool {
+	if x != nil {
+		return x.Passed
+	}
+	return false
+}
+
+func (x *LoggedChange) GetSkips() bool {
+	if x != nil {
+		return x.Skips
+	}
+	return false
+}
+
+type LoggedVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sum           uint64                 `protobuf:"fixed64,1,opt,name=sum,proto3" json:"sum,omitempty"`
+	Timestamp     int64                  `protobuf:"fixed64,2,opt,name=timestamp,proto3" json:"timestamp,omitempty"`
+	Value         uint64                 `protobuf:"fixed64,3,opt,name=value,proto3" json:"value,omitempty"`
+	Lock          uint64                 `protobuf:"fixed64,4,opt,name=lock,proto3" json:"lock,omitempty"`
+	Expires       int64                  `protobuf:"fixed64,5,opt,name=expires,proto3" json:"expires,omitempty"`
+	Valued        bool                   `protobuf:"varint,6,opt,name=valued,proto3" json:"valued,omitempty"`
+	Stripped      bool                   `protobuf:"varint,7,opt,name=stripped,proto3" json:"stripped,omitempty"`
+	Indexed       bool                   `protobuf:"varint,8,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	Entry         []byte                 `protobuf:"bytes,9,opt,name=entry,proto3" json:"entry,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoggedVersion) Reset() {
+	*x = LoggedVersion{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoggedVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoggedVersion) ProtoMessage() {}
+
+func (x *LoggedVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoggedVersion.ProtoReflect.Descriptor instead.
+func (*LoggedVersion) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *LoggedVersion) GetSum() uint64 {
+	if x != nil {
+		return x.Sum
+	}
+	return 0
+}
+
+func (x *LoggedVersion) GetTimestamp() int64 {
+	if x != nil {
+		return x.Timestamp
+	}
+	return 0
+}
+
+func (x *LoggedVersion) GetValue() uint64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
+func (x *LoggedVersion) GetLock() uint64 {
+	if x != nil {
+		return x.Lock
+	}
+	return 0
+}
+
+func (x *LoggedVersion) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
+func (x *LoggedVersion) GetValued() bool {
+	if x != nil {
+		return x.Valued
+	}
+	return false
+}
+
+func (x *LoggedVersion) GetStripped() bool {
+	if x != nil {
+		return x.Stripped
+	}
+	return false
+}
+
+func (x *LoggedVersion) GetIndexed() bool {
+	if x != nil {
+		return x.Indexed
+	}
+	return false
+}
+
+func (x *LoggedVersion) GetEntry() []byte {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+type LockedVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Part          uint32                 `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"`
+	Timestamp     int64                  `protobuf:"fixed64,3,opt,name=timestamp,proto3" json:"timestamp,omitempty"`
+	Value         uint64                 `protobuf:"fixed64,4,opt,name=value,proto3" json:"value,omitempty"`
+	Lock          uint64                 `protobuf:"fixed64,5,opt,name=lock,proto3" json:"lock,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LockedVersion) Reset() {
+	*x = LockedVersion{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LockedVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LockedVersion) ProtoMessage() {}
+
+func (x *LockedVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LockedVersion.ProtoReflect.Descriptor instead.
+func (*LockedVersion) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *LockedVersion) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *LockedVersion) GetPart() uint32 {
+	if x != nil {
+		return x.Part
+	}
+	return 0
+}
+
+func (x *LockedVersion) GetTimestamp() int64 {
+	if x != nil {
+		return x.Timestamp
+	}
+	return 0
+}
+
+func (x *LockedVersion) GetValue() uint64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
+func (x *LockedVersion) GetLock() uint64 {
+	if x != nil {
+		return x.Lock
+	}
+	return 0
+}
+
+type ExpiredVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Token         uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	Sum           uint64                 `protobuf:"fixed64,3,opt,name=sum,proto3" json:"sum,omitempty"`
+	Value         uint64                 `protobuf:"fixed64,4,opt,name=value,proto3" json:"value,omitempty"`
+	Expires       int64                  `protobuf:"fixed64,5,opt,name=expires,proto3" json:"expires,omitempty"`
+	Stripped      bool                   `protobuf:"varint,6,opt,name=stripped,proto3" json:"stripped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpiredVersion) Reset() {
+	*x = ExpiredVersion{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiredVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiredVersion) ProtoMessage() {}
+
+func (x *ExpiredVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiredVersion.ProtoReflect.Descriptor instead.
+func (*ExpiredVersion) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *ExpiredVersion) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ExpiredVersion) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *ExpiredVersion) GetSum() uint64 {
+	if x != nil {
+		return x.Sum
+	}
+	return 0
+}
+
+func (x *ExpiredVersion) GetValue() uint64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
+func (x *ExpiredVersion) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
+func (x *ExpiredVersion) GetStripped() bool {
+	if x != nil {
+		return x.Stripped
+	}
+	return false
+}
+
+type DoubtRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Versions      []*ExpiredVersion      `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DoubtRequest) Reset() {
+	*x = DoubtRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DoubtRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DoubtRequest) ProtoMessage() {}
+
+func (x *DoubtRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DoubtRequest.ProtoReflect.Descriptor instead.
+func (*DoubtRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *DoubtRequest) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *DoubtRequest) GetVersions() []*ExpiredVersion {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+type WalkRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      uint64                 `protobuf:"fixed64,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Rows          *Rows                  `protobuf:"bytes,2,opt,name=rows,proto3" json:"rows,omitempty"`
+	Reverse       bool                   `protobuf:"varint,3,opt,name=reverse,proto3" json:"reverse,omitempty"`
+	Walk          *Walk                  `protobuf:"bytes,4,opt,name=walk,proto3" json:"walk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WalkRequest) Reset() {
+	*x = WalkRequest{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WalkRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WalkRequest) ProtoMessage() {}
+
+func (x *WalkRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WalkRequest.ProtoReflect.Descriptor instead.
+func (*WalkRequest) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{88}
+}
+
+func (x *WalkRequest) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *WalkRequest) GetRows() *Rows {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+func (x *WalkRequest) GetReverse() bool {
+	if x != nil {
+		return x.Reverse
+	}
+	return false
+}
+
+func (x *WalkRequest) GetWalk() *Walk {
+	if x != nil {
+		return x.Walk
+	}
+	return nil
+}
+
+type Walk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Selection     *Selection             `protobuf:"bytes,1,opt,name=selection,proto3" json:"selection,omitempty"`
+	Executes      []uint32               `protobuf:"varint,2,rep,packed,name=executes,proto3" json:"executes,omitempty"`
+	At            int64                  `protobuf:"fixed64,3,opt,name=at,proto3" json:"at,omitempty"`
+	BudgetNames   int64                  `protobuf:"varint,4,opt,name=budget_names,json=budgetNames,proto3" json:"budget_names,omitempty"`
+	BudgetBytes   int64                  `protobuf:"varint,5,opt,name=budget_bytes,json=budgetBytes,proto3" json:"budget_bytes,omitempty"`
+	GivesUpAfter  int64                  `protobuf:"varint,6,opt,name=gives_up_after,json=givesUpAfter,proto3" json:"gives_up_after,omitempty"`
+	ValueBytes    int64                  `protobuf:"varint,7,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"`
+	Keeps         bool                   `protobuf:"varint,8,opt,name=keeps,proto3" json:"keeps,omitempty"`
+	Crowded       bool                   `protobuf:"varint,9,opt,name=crowded,proto3" json:"crowded,omitempty"`
+	SeeksMarks    bool                   `protobuf:"varint,10,opt,name=seeks_marks,json=seeksMarks,proto3" json:"seeks_marks,omitempty"`
+	DeadRun       int64                  `protobuf:"varint,11,opt,name=dead_run,json=deadRun,proto3" json:"dead_run,omitempty"`
+	Passed        int64                  `protobuf:"fixed64,12,opt,name=passed,proto3" json:"passed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Walk) Reset() {
+	*x = Walk{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Walk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Walk) ProtoMessage() {}
+
+func (x *Walk) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Walk.ProtoReflect.Descriptor instead.
+func (*Walk) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *Walk) GetSelection() *Selection {
+	if x != nil {
+		return x.Selection
+	}
+	return nil
+}
+
+func (x *Walk) GetExecutes() []uint32 {
+	if x != nil {
+		return x.Executes
+	}
+	return nil
+}
+
+func (x *Walk) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *Walk) GetBudgetNames() int64 {
+	if x != nil {
+		return x.BudgetNames
+	}
+	return 0
+}
+
+func (x *Walk) GetBudgetBytes() int64 {
+	if x != nil {
+		return x.BudgetBytes
+	}
+	return 0
+}
+
+func (x *Walk) GetGivesUpAfter() int64 {
+	if x != nil {
+		return x.GivesUpAfter
+	}
+	return 0
+}
+
+func (x *Walk) GetValueBytes() int64 {
+	if x != nil {
+		return x.ValueBytes
+	}
+	return 0
+}
+
+func (x *Walk) GetKeeps() bool {
+	if x != nil {
+		return x.Keeps
+	}
+	return false
+}
+
+func (x *Walk) GetCrowded() bool {
+	if x != nil {
+		return x.Crowded
+	}
+	return false
+}
+
+func (x *Walk) GetSeeksMarks() bool {
+	if x != nil {
+		return x.SeeksMarks
+	}
+	return false
+}
+
+func (x *Walk) GetDeadRun() int64 {
+	if x != nil {
+		return x.DeadRun
+	}
+	return 0
+}
+
+func (x *Walk) GetPassed() int64 {
+	if x != nil {
+		return x.Passed
+	}
+	return 0
+}
+
+type Selection struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Documents     bool                   `protobuf:"varint,1,opt,name=documents,proto3" json:"documents,omitempty"`
+	Where         []byte                 `protobuf:"bytes,2,opt,name=where,proto3" json:"where,omitempty"`
+	Format        uint32                 `protobuf:"varint,3,opt,name=format,proto3" json:"format,omitempty"`
+	ForChange     bool                   `protobuf:"varint,4,opt,name=for_change,json=forChange,proto3" json:"for_change,omitempty"`
+	Plain         []string               `protobuf:"bytes,5,rep,name=plain,proto3" json:"plain,omitempty"`
+	FailsAtMisfit bool                   `protobuf:"varint,6,opt,name=fails_at_misfit,json=failsAtMisfit,proto3" json:"fails_at_misfit,omitempty"`
+	OrderBy       []string               `protobuf:"bytes,7,rep,name=order_by,json=orderBy,proto3" json:"order_by,omitempty"`
+	Inverted      []bool                 `protobuf:"varint,8,rep,packed,name=inverted,proto3" json:"inverted,omitempty"`
+	ByKey         bool                   `protobuf:"varint,9,opt,name=by_key,json=byKey,proto3" json:"by_key,omitempty"`
+	After         []byte                 `protobuf:"bytes,10,opt,name=after,proto3" json:"after,omitempty"`
+	Through       []byte                 `protobuf:"bytes,11,opt,name=through,proto3" json:"through,omitempty"`
+	Offset        int64                  `protobuf:"varint,12,opt,name=offset,proto3" json:"offset,omitempty"`
+	Limit         int64                  `protobuf:"varint,13,opt,name=limit,proto3" json:"limit,omitempty"`
+	Sorts         bool                   `protobuf:"varint,14,opt,name=sorts,proto3" json:"sorts,omitempty"`
+	OmitsOffset   bool                   `protobuf:"varint,15,opt,name=omits_offset,json=omitsOffset,proto3" json:"omits_offset,omitempty"`
+	CountUpTo     int64                  `protobuf:"varint,16,opt,name=count_up_to,json=countUpTo,proto3" json:"count_up_to,omitempty"`
+	MaxBytes      int64                  `protobuf:"varint,17,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxValue      int64                  `protobuf:"zigzag64,18,opt,name=max_value,json=maxValue,proto3" json:"max_value,omitempty"`
+	Collections   bool                   `protobuf:"varint,19,opt,name=collections,proto3" json:"collections,omitempty"`
+	Delimiter     string                 `protobuf:"bytes,20,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
+	GroupBy       []string               `protobuf:"bytes,21,rep,name=group_by,json=groupBy,proto3" json:"group_by,omitempty"`
+	Sum           []string               `protobuf:"bytes,22,rep,name=sum,proto3" json:"sum,omitempty"`
+	Min           []string               `protobuf:"bytes,23,rep,name=min,proto3" json:"min,omitempty"`
+	Max           []string               `protobuf:"bytes,24,rep,name=max,proto3" json:"max,omitempty"`
+	InRuns        bool                   `protobuf:"varint,25,opt,name=in_runs,json=inRuns,proto3" json:"in_runs,omitempty"`
+	RunFields     int64                  `protobuf:"varint,26,opt,name=run_fields,json=runFields,proto3" json:"run_fields,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Selection) Reset() {
+	*x = Selection{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Selection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Selection) ProtoMessage() {}
+
+func (x *Selection) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Selection.ProtoReflect.Descriptor instead.
+func (*Selection) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *Selection) GetDocuments() bool {
+	if x != nil {
+		return x.Documents
+	}
+	return false
+}
+
+func (x *Selection) GetWhere() []byte {
+	if x != nil {
+		return x.Where
+	}
+	return nil
+}
+
+func (x *Selection) GetFormat() uint32 {
+	if x != nil {
+		return x.Format
+	}
+	return 0
+}
+
+func (x *Selection) GetForChange() bool {
+	if x != nil {
+		return x.ForChange
+	}
+	return false
+}
+
+func (x *Selection) GetPlain() []string {
+	if x != nil {
+		return x.Plain
+	}
+	return nil
+}
+
+func (x *Selection) GetFailsAtMisfit() bool {
+	if x != nil {
+		return x.FailsAtMisfit
+	}
+	return false
+}
+
+func (x *Selection) GetOrderBy() []string {
+	if x != nil {
+		return x.OrderBy
+	}
+	return nil
+}
+
+func (x *Selection) GetInverted() []bool {
+	if x != nil {
+		return x.Inverted
+	}
+	return nil
+}
+
+func (x *Selection) GetByKey() bool {
+	if x != nil {
+		return x.ByKey
+	}
+	return false
+}
+
+func (x *Selection) GetAfter() []byte {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *Selection) GetThrough() []byte {
+	if x != nil {
+		return x.Through
+	}
+	return nil
+}
+
+func (x *Selection) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Selection) GetLimit() int64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *Selection) GetSorts() bool {
+	if x != nil {
+		return x.Sorts
+	}
+	return false
+}
+
+func (x *Selection) GetOmitsOffset() bool {
+	if x != nil {
+		return x.OmitsOffset
+	}
+	return false
+}
+
+func (x *Selection) GetCountUpTo() int64 {
+	if x != nil {
+		return x.CountUpTo
+	}
+	return 0
+}
+
+func (x *Selection) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *Selection) GetMaxValue() int64 {
+	if x != nil {
+		return x.MaxValue
+	}
+	return 0
+}
+
+func (x *Selection) GetCollections() bool {
+	if x != nil {
+		return x.Collections
+	}
+	return false
+}
+
+func (x *Selection) GetDelimiter() string {
+	if x != nil {
+		return x.Delimiter
+	}
+	return ""
+}
+
+func (x *Selection) GetGroupBy() []string {
+	if x != nil {
+		return x.GroupBy
+	}
+	return nil
+}
+
+func (x *Selection) GetSum() []string {
+	if x != nil {
+		return x.Sum
+	}
+	return nil
+}
+
+func (x *Selection) GetMin() []string {
+	if x != nil {
+		return x.Min
+	}
+	return nil
+}
+
+func (x *Selection) GetMax() []string {
+	if x != nil {
+		return x.Max
+	}
+	return nil
+}
+
+func (x *Selection) GetInRuns() bool {
+	if x != nil {
+		return x.InRuns
+	}
+	return false
+}
+
+func (x *Selection) GetRunFields() int64 {
+	if x != nil {
+		return x.RunFields
+	}
+	return 0
+}
+
+type Walked struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      uint64                 `protobuf:"fixed64,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Last          []byte                 `protobuf:"bytes,2,opt,name=last,proto3" json:"last,omitempty"`
+	Ended         bool                   `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"`
+	Complete      bool                   `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	Matches       []*Match               `protobuf:"bytes,5,rep,name=matches,proto3" json:"matches,omitempty"`
+	Count         int64                  `protobuf:"varint,6,opt,name=count,proto3" json:"count,omitempty"`
+	Groups        []*GroupPart           `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
+	Rows          int64                  `protobuf:"varint,8,opt,name=rows,proto3" json:"rows,omitempty"`
+	WorkNames     int64                  `protobuf:"varint,9,opt,name=work_names,json=workNames,proto3" json:"work_names,omitempty"`
+	WorkBytes     int64                  `protobuf:"varint,10,opt,name=work_bytes,json=workBytes,proto3" json:"work_bytes,omitempty"`
+	Fault         *Fault                 `protobuf:"bytes,11,opt,name=fault,proto3" json:"fault,omitempty"`
+	Misfit        string                 `protobuf:"bytes,12,opt,name=misfit,proto3" json:"misfit,omitempty"`
+	Expired       []*ExpiredVersion      `protobuf:"bytes,13,rep,name=expired,proto3" json:"expired,omitempty"`
+	NextExpiry    int64                  `protobuf:"fixed64,14,opt,name=next_expiry,json=nextExpiry,proto3" json:"next_expiry,omitempty"`
+	Locks         []*LockedVersion       `protobuf:"bytes,15,rep,name=locks,proto3" json:"locks,omitempty"`
+	DeadKeys      []string               `protobuf:"bytes,16,rep,name=dead_keys,json=deadKeys,proto3" json:"dead_keys,omitempty"`
+	DeadChecksums []uint64               `protobuf:"fixed64,17,rep,packed,name=dead_checksums,json=deadChecksums,proto3" json:"dead_checksums,omitempty"`
+	HasCrowded    bool                   `protobuf:"varint,18,opt,name=has_crowded,json=hasCrowded,proto3" json:"has_crowded,omitempty"`
+	HasMarks      bool                   `protobuf:"varint,19,opt,name=has_marks,json=hasMarks,proto3" json:"has_marks,omitempty"`
+	Reads         int64                  `protobuf:"varint,20,opt,name=reads,proto3" json:"reads,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Walked) Reset() {
+	*x = Walked{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[91]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Walked) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Walked) ProtoMessage() {}
+
+func (x *Walked) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[91]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Walked.ProtoReflect.Descriptor instead.
+func (*Walked) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{91}
+}
+
+func (x *Walked) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
+}
+
+func (x *Walked) GetLast() []byte {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+func (x *Walked) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *Walked) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *Walked) GetMatches() []*Match {
+	if x != nil {
+		return x.Matches
+	}
+	return nil
+}
+
+func (x *Walked) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Walked) GetGroups() []*GroupPart {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *Walked) GetRows() int64 {
+	if x != nil {
+		return x.Rows
+	}
+	return 0
+}
+
+func (x *Walked) GetWorkNames() int64 {
+	if x != nil {
+		return x.WorkNames
+	}
+	return 0
+}
+
+func (x *Walked) GetWorkBytes() int64 {
+	if x != nil {
+		return x.WorkBytes
+	}
+	return 0
+}
+
+func (x *Walked) GetFault() *Fault {
+	if x != nil {
+		return x.Fault
+	}
+	return nil
+}
+
+func (x *Walked) GetMisfit() string {
+	if x != nil {
+		return x.Misfit
+	}
+	return ""
+}
+
+func (x *Walked) GetExpired() []*ExpiredVersion {
+	if x != nil {
+		return x.Expired
+	}
+	return nil
+}
+
+func (x *Walked) GetNextExpiry() int64 {
+	if x != nil {
+		return x.NextExpiry
+	}
+	return 0
+}
+
+func (x *Walked) GetLocks() []*LockedVersion {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+func (x *Walked) GetDeadKeys() []string {
+	if x != nil {
+		return x.DeadKeys
+	}
+	return nil
+}
+
+func (x *Walked) GetDeadChecksums() []uint64 {
+	if x != nil {
+		return x.DeadChecksums
+	}
+	return nil
+}
+
+func (x *Walked) GetHasCrowded() bool {
+	if x != nil {
+		return x.HasCrowded
+	}
+	return false
+}
+
+func (x *Walked) GetHasMarks() bool {
+	if x != nil {
+		return x.HasMarks
+	}
+	return false
+}
+
+func (x *Walked) GetReads() int64 {
+	if x != nil {
+		return x.Reads
+	}
+	return 0
+}
+
+type Match struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Name            []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Token           uint64                 `protobuf:"fixed64,2,opt,name=token,proto3" json:"token,omitempty"`
+	ChangeTimestamp int64                  `protobuf:"fixed64,3,opt,name=change_timestamp,json=changeTimestamp,proto3" json:"change_timestamp,omitempty"`
+	ChangeWriter    uint32                 `protobuf:"fixed32,4,opt,name=change_writer,json=changeWriter,proto3" json:"change_writer,omitempty"`
+	ChangePart      uint32                 `protobuf:"varint,5,opt,name=change_part,json=changePart,proto3" json:"change_part,omitempty"`
+	Size            int64                  `protobuf:"varint,6,opt,name=size,proto3" json:"size,omitempty"`
+	Expires         int64                  `protobuf:"fixed64,7,opt,name=expires,proto3" json:"expires,omitempty"`
+	Type            uint32                 `protobuf:"varint,8,opt,name=type,proto3" json:"type,omitempty"`
+	Clock           []*MatchClock          `protobuf:"bytes,9,rep,name=clock,proto3" json:"clock,omitempty"`
+	Value           []byte                 `protobuf:"bytes,10,opt,name=value,proto3" json:"value,omitempty"`
+	Valued          bool                   `protobuf:"varint,11,opt,name=valued,proto3" json:"valued,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Match) Reset() {
+	*x = Match{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Match) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Match) ProtoMessage() {}
+
+func (x *Match) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Match.ProtoReflect.Descriptor instead.
+func (*Match) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{92}
+}
+
+func (x *Match) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Match) GetToken() uint64 {
+	if x != nil {
+		return x.Token
+	}
+	return 0
+}
+
+func (x *Match) GetChangeTimestamp() int64 {
+	if x != nil {
+		return x.ChangeTimestamp
+	}
+	return 0
+}
+
+func (x *Match) GetChangeWriter() uint32 {
+	if x != nil {
+		return x.ChangeWriter
+	}
+	return 0
+}
+
+func (x *Match) GetChangePart() uint32 {
+	if x != nil {
+		return x.ChangePart
+	}
+	return 0
+}
+
+func (x *Match) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *Match) GetExpires() int64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
+func (x *Match) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *Match) GetClock() []*MatchClock {
+	if x != nil {
+		return x.Clock
+	}
+	return nil
+}
+
+func (x *Match) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *Match) GetValued() bool {
+	if x != nil {
+		return x.Valued
+	}
+	return false
+}
+
+type MatchClock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Counter       int64                  `protobuf:"varint,2,opt,name=counter,proto3" json:"counter,omitempty"`
+	Updated       int64                  `protobuf:"fixed64,3,opt,name=updated,proto3" json:"updated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MatchClock) Reset() {
+	*x = MatchClock{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[93]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MatchClock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MatchClock) ProtoMessage() {}
+
+func (x *MatchClock) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[93]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MatchClock.ProtoReflect.Descriptor instead.
+func (*MatchClock) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{93}
+}
+
+func (x *MatchClock) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *MatchClock) GetCounter() int64 {
+	if x != nil {
+		return x.Counter
+	}
+	return 0
+}
+
+func (x *MatchClock) GetUpdated() int64 {
+	if x != nil {
+		return x.Updated
+	}
+	return 0
+}
+
+type GroupPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Terms         []byte                 `protobuf:"bytes,1,opt,name=terms,proto3" json:"terms,omitempty"`
+	Values        string                 `protobuf:"bytes,2,opt,name=values,proto3" json:"values,omitempty"`
+	Count         int64                  `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
+	Sums          []string               `protobuf:"bytes,4,rep,name=sums,proto3" json:"sums,omitempty"`
+	Ranks         [][]byte               `protobuf:"bytes,5,rep,name=ranks,proto3" json:"ranks,omitempty"` // one for each extreme
+	Extremes      [][]byte               `protobuf:"bytes,6,rep,name=extremes,proto3" json:"extremes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupPart) Reset() {
+	*x = GroupPart{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[94]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupPart) ProtoMessage() {}
+
+func (x *GroupPart) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[94]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupPart.ProtoReflect.Descriptor instead.
+func (*GroupPart) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{94}
+}
+
+func (x *GroupPart) GetTerms() []byte {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
+func (x *GroupPart) GetValues() string {
+	if x != nil {
+		return x.Values
+	}
+	return ""
+}
+
+func (x *GroupPart) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *GroupPart) GetSums() []string {
+	if x != nil {
+		return x.Sums
+	}
+	return nil
+}
+
+func (x *GroupPart) GetRanks() [][]byte {
+	if x != nil {
+		return x.Ranks
+	}
+	return nil
+}
+
+func (x *GroupPart) GetExtremes() [][]byte {
+	if x != nil {
+		return x.Extremes
+	}
+	return nil
+}
+
+type Fault struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Fault) Reset() {
+	*x = Fault{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[95]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Fault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Fault) ProtoMessage() {}
+
+func (x *Fault) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[95]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Fault.ProtoReflect.Descriptor instead.
+func (*Fault) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{95}
+}
+
+func (x *Fault) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *Fault) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 var File_internal_storagepb_storage_proto protoreflect.FileDescriptor
 
 const file_internal_storagepb_storage_proto_rawDesc = "" +
@@ -6739,7 +8589,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\tR\x03key\"\xa3\b\n" +
+	"\x03key\x18\x03 \x01(\tR\x03key\"\xe3\t\n" +
 	"\vScanRequest\x12\x1a\n" +
 	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x121\n" +
@@ -6784,14 +8634,18 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x04keys\x18, \x03(\tR\x04keys\x12\x1b\n" +
 	"\tlook_back\x18- \x01(\x03R\blookBack\x12:\n" +
 	"\vcheck_since\x18. \x01(\v2\x19.pairdb.storage.v1.MomentR\n" +
-	"checkSinceJ\x04\b\n" +
+	"checkSince\x128\n" +
+	"\x06report\x18= \x01(\v2 .pairdb.storage.v1.ReportRequestR\x06report\x125\n" +
+	"\x05doubt\x18> \x01(\v2\x1f.pairdb.storage.v1.DoubtRequestR\x05doubt\x122\n" +
+	"\x04walk\x18? \x01(\v2\x1e.pairdb.storage.v1.WalkRequestR\x04walk\x12\x19\n" +
+	"\bend_walk\x18@ \x01(\x06R\aendWalkJ\x04\b\n" +
 	"\x10\vR\tunchanged\"@\n" +
 	"\x06Moment\x12 \n" +
 	"\vincarnation\x18\x01 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\"0\n" +
 	"\x04Span\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x06R\x05first\x12\x12\n" +
-	"\x04last\x18\x02 \x01(\x06R\x04last\"\xe1\x05\n" +
+	"\x04last\x18\x02 \x01(\x06R\x04last\"\xe1\x06\n" +
 	"\fScanResponse\x121\n" +
 	"\x05items\x18\x01 \x03(\v2\x1b.pairdb.storage.v1.ScanItemR\x05items\x12/\n" +
 	"\x04next\x18\x02 \x01(\v2\x1b.pairdb.storage.v1.PositionR\x04next\x12)\n" +
@@ -6812,7 +8666,10 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x05quiet\x18$ \x01(\x03R\x05quiet\x12.\n" +
 	"\x05check\x18% \x01(\v2\x18.pairdb.storage.v1.CheckR\x05check\x12#\n" +
 	"\rsummary_items\x18& \x01(\rR\fsummaryItems\x12*\n" +
-	"\x11summary_first_end\x18' \x01(\x03R\x0fsummaryFirstEndJ\x04\b\x03\x10\x04R\vstale_epoch\"\x85\x01\n" +
+	"\x11summary_first_end\x18' \x01(\x03R\x0fsummaryFirstEnd\x121\n" +
+	"\x06report\x18= \x01(\v2\x19.pairdb.storage.v1.ReportR\x06report\x12\x18\n" +
+	"\adoubted\x18> \x03(\rR\adoubted\x121\n" +
+	"\x06walked\x18? \x01(\v2\x19.pairdb.storage.v1.WalkedR\x06walkedJ\x04\b\x03\x10\x04R\vstale_epoch\"\x85\x01\n" +
 	"\x05Check\x12\x1c\n" +
 	"\tforgotten\x18\x01 \x01(\bR\tforgotten\x126\n" +
 	"\achanges\x18\x02 \x03(\v2\x1c.pairdb.storage.v1.RowReportR\achanges\x12\x12\n" +
@@ -7083,7 +8940,192 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x14CloseSnapshotRequest\x12/\n" +
 	"\x04mark\x18\x01 \x01(\v2\x1b.pairdb.storage.v1.NodeMarkR\x04mark\x12\x1a\n" +
 	"\bremember\x18\x02 \x01(\bR\bremember\"\x17\n" +
-	"\x15CloseSnapshotResponse*\xf9\x01\n" +
+	"\x15CloseSnapshotResponse\"\xd9\x03\n" +
+	"\rReportRequest\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x1a\n" +
+	"\bdivision\x18\x02 \x01(\x06R\bdivision\x12\x16\n" +
+	"\x06starts\x18\x03 \x03(\x06R\x06starts\x12\x1c\n" +
+	"\tstretches\x18\x04 \x03(\rR\tstretches\x12\x14\n" +
+	"\x05parts\x18\x05 \x03(\rR\x05parts\x12/\n" +
+	"\x06ranges\x18\x06 \x03(\v2\x17.pairdb.storage.v1.RowsR\x06ranges\x12\x18\n" +
+	"\areverse\x18\a \x01(\bR\areverse\x12\x12\n" +
+	"\x04tail\x18\b \x01(\x03R\x04tail\x12\x16\n" +
+	"\x06narrow\x18\t \x01(\bR\x06narrow\x12+\n" +
+	"\x11since_incarnation\x18\n" +
+	" \x01(\x04R\x10sinceIncarnation\x12#\n" +
+	"\rsince_changes\x18\v \x01(\x04R\fsinceChanges\x12\x14\n" +
+	"\x05claim\x18\f \x01(\x03R\x05claim\x12\x1b\n" +
+	"\tclaim_for\x18\r \x01(\x03R\bclaimFor\x12+\n" +
+	"\x04walk\x18\x0e \x01(\v2\x17.pairdb.storage.v1.WalkR\x04walk\x12\x1b\n" +
+	"\tnarrow_to\x18\x0f \x01(\fR\bnarrowTo\"\xdf\x01\n" +
+	"\x04Rows\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x06R\x05index\x12\x14\n" +
+	"\x05fixed\x18\x04 \x03(\fR\x05fixed\x12\x14\n" +
+	"\x05start\x18\x05 \x01(\fR\x05start\x12\x10\n" +
+	"\x03end\x18\x06 \x01(\fR\x03end\x12\x12\n" +
+	"\x04keys\x18\a \x03(\tR\x04keys\x12\x16\n" +
+	"\x06tokens\x18\b \x03(\x06R\x06tokens\x12#\n" +
+	"\rall_databases\x18\t \x01(\bR\fallDatabases\"\xec\x03\n" +
+	"\x06Report\x12%\n" +
+	"\x0elacks_division\x18\x01 \x01(\bR\rlacksDivision\x12 \n" +
+	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x1a\n" +
+	"\bposition\x18\x03 \x01(\x04R\bposition\x12\x18\n" +
+	"\adigests\x18\x04 \x03(\x06R\adigests\x12\x1a\n" +
+	"\bcounting\x18\x05 \x01(\bR\bcounting\x129\n" +
+	"\achanges\x18\x06 \x03(\v2\x1f.pairdb.storage.v1.LoggedChangeR\achanges\x12\x14\n" +
+	"\x05reach\x18\a \x01(\x03R\x05reach\x12\x14\n" +
+	"\x05ended\x18\b \x01(\x03R\x05ended\x12\x12\n" +
+	"\x04rest\x18\t \x01(\x03R\x04rest\x12\x12\n" +
+	"\x04busy\x18\n" +
+	" \x01(\x03R\x04busy\x12\x18\n" +
+	"\avisited\x18\v \x01(\x04R\avisited\x126\n" +
+	"\x05locks\x18\f \x03(\v2 .pairdb.storage.v1.LockedVersionR\x05locks\x12\x1d\n" +
+	"\n" +
+	"more_locks\x18\r \x01(\bR\tmoreLocks\x121\n" +
+	"\x06walked\x18\x0e \x01(\v2\x19.pairdb.storage.v1.WalkedR\x06walked\x12\x14\n" +
+	"\x05older\x18\x0f \x01(\bR\x05older\"\xe6\x01\n" +
+	"\fLoggedChange\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
+	"\x04part\x18\x02 \x01(\rR\x04part\x12\x10\n" +
+	"\x03age\x18\x03 \x01(\x03R\x03age\x128\n" +
+	"\x06before\x18\x04 \x01(\v2 .pairdb.storage.v1.LoggedVersionR\x06before\x126\n" +
+	"\x05after\x18\x05 \x01(\v2 .pairdb.storage.v1.LoggedVersionR\x05after\x12\x16\n" +
+	"\x06passed\x18\x06 \x01(\bR\x06passed\x12\x14\n" +
+	"\x05skips\x18\a \x01(\bR\x05skips\"\xe7\x01\n" +
+	"\rLoggedVersion\x12\x10\n" +
+	"\x03sum\x18\x01 \x01(\x06R\x03sum\x12\x1c\n" +
+	"\ttimestamp\x18\x02 \x01(\x10R\ttimestamp\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\x06R\x05value\x12\x12\n" +
+	"\x04lock\x18\x04 \x01(\x06R\x04lock\x12\x18\n" +
+	"\aexpires\x18\x05 \x01(\x10R\aexpires\x12\x16\n" +
+	"\x06valued\x18\x06 \x01(\bR\x06valued\x12\x1a\n" +
+	"\bstripped\x18\a \x01(\bR\bstripped\x12\x18\n" +
+	"\aindexed\x18\b \x01(\bR\aindexed\x12\x14\n" +
+	"\x05entry\x18\t \x01(\fR\x05entry\"}\n" +
+	"\rLockedVersion\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
+	"\x04part\x18\x02 \x01(\rR\x04part\x12\x1c\n" +
+	"\ttimestamp\x18\x03 \x01(\x10R\ttimestamp\x12\x14\n" +
+	"\x05value\x18\x04 \x01(\x06R\x05value\x12\x12\n" +
+	"\x04lock\x18\x05 \x01(\x06R\x04lock\"\x96\x01\n" +
+	"\x0eExpiredVersion\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\x12\x10\n" +
+	"\x03sum\x18\x03 \x01(\x06R\x03sum\x12\x14\n" +
+	"\x05value\x18\x04 \x01(\x06R\x05value\x12\x18\n" +
+	"\aexpires\x18\x05 \x01(\x10R\aexpires\x12\x1a\n" +
+	"\bstripped\x18\x06 \x01(\bR\bstripped\"i\n" +
+	"\fDoubtRequest\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12=\n" +
+	"\bversions\x18\x02 \x03(\v2!.pairdb.storage.v1.ExpiredVersionR\bversions\"\x9d\x01\n" +
+	"\vWalkRequest\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12+\n" +
+	"\x04rows\x18\x02 \x01(\v2\x17.pairdb.storage.v1.RowsR\x04rows\x12\x18\n" +
+	"\areverse\x18\x03 \x01(\bR\areverse\x12+\n" +
+	"\x04walk\x18\x04 \x01(\v2\x17.pairdb.storage.v1.WalkR\x04walk\"\xff\x02\n" +
+	"\x04Walk\x12:\n" +
+	"\tselection\x18\x01 \x01(\v2\x1c.pairdb.storage.v1.SelectionR\tselection\x12\x1a\n" +
+	"\bexecutes\x18\x02 \x03(\rR\bexecutes\x12\x0e\n" +
+	"\x02at\x18\x03 \x01(\x10R\x02at\x12!\n" +
+	"\fbudget_names\x18\x04 \x01(\x03R\vbudgetNames\x12!\n" +
+	"\fbudget_bytes\x18\x05 \x01(\x03R\vbudgetBytes\x12$\n" +
+	"\x0egives_up_after\x18\x06 \x01(\x03R\fgivesUpAfter\x12\x1f\n" +
+	"\vvalue_bytes\x18\a \x01(\x03R\n" +
+	"valueBytes\x12\x14\n" +
+	"\x05keeps\x18\b \x01(\bR\x05keeps\x12\x18\n" +
+	"\acrowded\x18\t \x01(\bR\acrowded\x12\x1f\n" +
+	"\vseeks_marks\x18\n" +
+	" \x01(\bR\n" +
+	"seeksMarks\x12\x19\n" +
+	"\bdead_run\x18\v \x01(\x03R\adeadRun\x12\x16\n" +
+	"\x06passed\x18\f \x01(\x10R\x06passed\"\xbc\x05\n" +
+	"\tSelection\x12\x1c\n" +
+	"\tdocuments\x18\x01 \x01(\bR\tdocuments\x12\x14\n" +
+	"\x05where\x18\x02 \x01(\fR\x05where\x12\x16\n" +
+	"\x06format\x18\x03 \x01(\rR\x06format\x12\x1d\n" +
+	"\n" +
+	"for_change\x18\x04 \x01(\bR\tforChange\x12\x14\n" +
+	"\x05plain\x18\x05 \x03(\tR\x05plain\x12&\n" +
+	"\x0ffails_at_misfit\x18\x06 \x01(\bR\rfailsAtMisfit\x12\x19\n" +
+	"\border_by\x18\a \x03(\tR\aorderBy\x12\x1a\n" +
+	"\binverted\x18\b \x03(\bR\binverted\x12\x15\n" +
+	"\x06by_key\x18\t \x01(\bR\x05byKey\x12\x14\n" +
+	"\x05after\x18\n" +
+	" \x01(\fR\x05after\x12\x18\n" +
+	"\athrough\x18\v \x01(\fR\athrough\x12\x16\n" +
+	"\x06offset\x18\f \x01(\x03R\x06offset\x12\x14\n" +
+	"\x05limit\x18\r \x01(\x03R\x05limit\x12\x14\n" +
+	"\x05sorts\x18\x0e \x01(\bR\x05sorts\x12!\n" +
+	"\fomits_offset\x18\x0f \x01(\bR\vomitsOffset\x12\x1e\n" +
+	"\vcount_up_to\x18\x10 \x01(\x03R\tcountUpTo\x12\x1b\n" +
+	"\tmax_bytes\x18\x11 \x01(\x03R\bmaxBytes\x12\x1b\n" +
+	"\tmax_value\x18\x12 \x01(\x12R\bmaxValue\x12 \n" +
+	"\vcollections\x18\x13 \x01(\bR\vcollections\x12\x1c\n" +
+	"\tdelimiter\x18\x14 \x01(\tR\tdelimiter\x12\x19\n" +
+	"\bgroup_by\x18\x15 \x03(\tR\agroupBy\x12\x10\n" +
+	"\x03sum\x18\x16 \x03(\tR\x03sum\x12\x10\n" +
+	"\x03min\x18\x17 \x03(\tR\x03min\x12\x10\n" +
+	"\x03max\x18\x18 \x03(\tR\x03max\x12\x17\n" +
+	"\ain_runs\x18\x19 \x01(\bR\x06inRuns\x12\x1d\n" +
+	"\n" +
+	"run_fields\x18\x1a \x01(\x03R\trunFields\"\xb2\x05\n" +
+	"\x06Walked\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\fR\x04last\x12\x14\n" +
+	"\x05ended\x18\x03 \x01(\bR\x05ended\x12\x1a\n" +
+	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x122\n" +
+	"\amatches\x18\x05 \x03(\v2\x18.pairdb.storage.v1.MatchR\amatches\x12\x14\n" +
+	"\x05count\x18\x06 \x01(\x03R\x05count\x124\n" +
+	"\x06groups\x18\a \x03(\v2\x1c.pairdb.storage.v1.GroupPartR\x06groups\x12\x12\n" +
+	"\x04rows\x18\b \x01(\x03R\x04rows\x12\x1d\n" +
+	"\n" +
+	"work_names\x18\t \x01(\x03R\tworkNames\x12\x1d\n" +
+	"\n" +
+	"work_bytes\x18\n" +
+	" \x01(\x03R\tworkBytes\x12.\n" +
+	"\x05fault\x18\v \x01(\v2\x18.pairdb.storage.v1.FaultR\x05fault\x12\x16\n" +
+	"\x06misfit\x18\f \x01(\tR\x06misfit\x12;\n" +
+	"\aexpired\x18\r \x03(\v2!.pairdb.storage.v1.ExpiredVersionR\aexpired\x12\x1f\n" +
+	"\vnext_expiry\x18\x0e \x01(\x10R\n" +
+	"nextExpiry\x126\n" +
+	"\x05locks\x18\x0f \x03(\v2 .pairdb.storage.v1.LockedVersionR\x05locks\x12\x1b\n" +
+	"\tdead_keys\x18\x10 \x03(\tR\bdeadKeys\x12%\n" +
+	"\x0edead_checksums\x18\x11 \x03(\x06R\rdeadChecksums\x12\x1f\n" +
+	"\vhas_crowded\x18\x12 \x01(\bR\n" +
+	"hasCrowded\x12\x1b\n" +
+	"\thas_marks\x18\x13 \x01(\bR\bhasMarks\x12\x14\n" +
+	"\x05reads\x18\x14 \x01(\x03R\x05reads\"\xc7\x02\n" +
+	"\x05Match\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\x06R\x05token\x12)\n" +
+	"\x10change_timestamp\x18\x03 \x01(\x10R\x0fchangeTimestamp\x12#\n" +
+	"\rchange_writer\x18\x04 \x01(\aR\fchangeWriter\x12\x1f\n" +
+	"\vchange_part\x18\x05 \x01(\rR\n" +
+	"changePart\x12\x12\n" +
+	"\x04size\x18\x06 \x01(\x03R\x04size\x12\x18\n" +
+	"\aexpires\x18\a \x01(\x10R\aexpires\x12\x12\n" +
+	"\x04type\x18\b \x01(\rR\x04type\x123\n" +
+	"\x05clock\x18\t \x03(\v2\x1d.pairdb.storage.v1.MatchClockR\x05clock\x12\x14\n" +
+	"\x05value\x18\n" +
+	" \x01(\fR\x05value\x12\x16\n" +
+	"\x06valued\x18\v \x01(\bR\x06valued\"P\n" +
+	"\n" +
+	"MatchClock\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\acounter\x18\x02 \x01(\x03R\acounter\x12\x18\n" +
+	"\aupdated\x18\x03 \x01(\x10R\aupdated\"\x95\x01\n" +
+	"\tGroupPart\x12\x14\n" +
+	"\x05terms\x18\x01 \x01(\fR\x05terms\x12\x16\n" +
+	"\x06values\x18\x02 \x01(\tR\x06values\x12\x14\n" +
+	"\x05count\x18\x03 \x01(\x03R\x05count\x12\x12\n" +
+	"\x04sums\x18\x04 \x03(\tR\x04sums\x12\x14\n" +
+	"\x05ranks\x18\x05 \x03(\fR\x05ranks\x12\x1a\n" +
+	"\bextremes\x18\x06 \x03(\fR\bextremes\"5\n" +
+	"\x05Fault\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage*\xf9\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_HEAD\x10\x01\x12\r\n" +
@@ -7165,7 +9207,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -7251,128 +9293,166 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*ReleaseResponse)(nil),       // 81: pairdb.storage.v1.ReleaseResponse
 	(*CloseSnapshotRequest)(nil),  // 82: pairdb.storage.v1.CloseSnapshotRequest
 	(*CloseSnapshotResponse)(nil), // 83: pairdb.storage.v1.CloseSnapshotResponse
+	(*ReportRequest)(nil),         // 84: pairdb.storage.v1.ReportRequest
+	(*Rows)(nil),                  // 85: pairdb.storage.v1.Rows
+	(*Report)(nil),                // 86: pairdb.storage.v1.Report
+	(*LoggedChange)(nil),          // 87: pairdb.storage.v1.LoggedChange
+	(*LoggedVersion)(nil),         // 88: pairdb.storage.v1.LoggedVersion
+	(*LockedVersion)(nil),         // 89: pairdb.storage.v1.LockedVersion
+	(*ExpiredVersion)(nil),        // 90: pairdb.storage.v1.ExpiredVersion
+	(*DoubtRequest)(nil),          // 91: pairdb.storage.v1.DoubtRequest
+	(*WalkRequest)(nil),           // 92: pairdb.storage.v1.WalkRequest
+	(*Walk)(nil),                  // 93: pairdb.storage.v1.Walk
+	(*Selection)(nil),             // 94: pairdb.storage.v1.Selection
+	(*Walked)(nil),                // 95: pairdb.storage.v1.Walked
+	(*Match)(nil),                 // 96: pairdb.storage.v1.Match
+	(*MatchClock)(nil),            // 97: pairdb.storage.v1.MatchClock
+	(*GroupPart)(nil),             // 98: pairdb.storage.v1.GroupPart
+	(*Fault)(nil),                 // 99: pairdb.storage.v1.Fault
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
-	6,  // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
-	8,  // 1: pairdb.storage.v1.ExchangeRequest.operations:type_name -> pairdb.storage.v1.Operation
-	7,  // 2: pairdb.storage.v1.ExchangeResponse.hello:type_name -> pairdb.storage.v1.NodeHello
-	11, // 3: pairdb.storage.v1.ExchangeResponse.replies:type_name -> pairdb.storage.v1.Reply
-	0,  // 4: pairdb.storage.v1.Operation.kind:type_name -> pairdb.storage.v1.Kind
-	1,  // 5: pairdb.storage.v1.Operation.intent:type_name -> pairdb.storage.v1.Intent
-	16, // 6: pairdb.storage.v1.Operation.version:type_name -> pairdb.storage.v1.Version
-	9,  // 7: pairdb.storage.v1.Operation.round_keys:type_name -> pairdb.storage.v1.RoundKey
-	16, // 8: pairdb.storage.v1.RoundKey.version:type_name -> pairdb.storage.v1.Version
-	16, // 9: pairdb.storage.v1.KeyReport.held:type_name -> pairdb.storage.v1.Version
-	3,  // 10: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
-	16, // 11: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
-	12, // 12: pairdb.storage.v1.Reply.scan:type_name -> pairdb.storage.v1.ScanReply
-	10, // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
-	13, // 14: pairdb.storage.v1.Reply.failure:type_name -> pairdb.storage.v1.Failure
-	53, // 15: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
-	13, // 16: pairdb.storage.v1.ScanReply.failure:type_name -> pairdb.storage.v1.Failure
-	2,  // 17: pairdb.storage.v1.Failure.kinds:type_name -> pairdb.storage.v1.ErrorKind
-	14, // 18: pairdb.storage.v1.Failure.older_disk:type_name -> pairdb.storage.v1.OlderDisk
-	15, // 19: pairdb.storage.v1.Failure.preempted:type_name -> pairdb.storage.v1.Preempted
-	9,  // 20: pairdb.storage.v1.Failure.missing_keys:type_name -> pairdb.storage.v1.RoundKey
-	17, // 21: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	34, // 22: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
-	20, // 23: pairdb.storage.v1.DescribeResponse.indexes:type_name -> pairdb.storage.v1.IndexProgress
-	21, // 24: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
-	21, // 25: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
-	28, // 26: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
-	31, // 27: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	34, // 28: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	33, // 29: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	33, // 30: pairdb.storage.v1.ScanRequest.check_since:type_name -> pairdb.storage.v1.Moment
-	43, // 31: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	31, // 32: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	33, // 33: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	42, // 34: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
-	41, // 35: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
-	33, // 36: pairdb.storage.v1.ScanResponse.newest_gap:type_name -> pairdb.storage.v1.Moment
-	38, // 37: pairdb.storage.v1.ScanResponse.marks:type_name -> pairdb.storage.v1.MarkedKey
-	36, // 38: pairdb.storage.v1.ScanResponse.check:type_name -> pairdb.storage.v1.Check
-	37, // 39: pairdb.storage.v1.Check.changes:type_name -> pairdb.storage.v1.RowReport
-	31, // 40: pairdb.storage.v1.MarkedKey.position:type_name -> pairdb.storage.v1.Position
-	31, // 41: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	16, // 42: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	44, // 43: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	34, // 44: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	47, // 45: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	50, // 46: pairdb.storage.v1.TenantRecord.restore:type_name -> pairdb.storage.v1.RestoreState
-	51, // 47: pairdb.storage.v1.TenantRecord.undone:type_name -> pairdb.storage.v1.UndonePeriod
-	48, // 48: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	49, // 49: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	48, // 50: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	49, // 51: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	54, // 52: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	54, // 53: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	61, // 54: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
-	59, // 55: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
-	63, // 56: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
-	64, // 57: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
-	13, // 58: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
-	65, // 59: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	68, // 60: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
-	9,  // 61: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
-	48, // 62: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	34, // 63: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	34, // 64: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	33, // 65: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	33, // 66: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	79, // 67: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	79, // 68: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	4,  // 69: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	18, // 70: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	22, // 71: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
-	26, // 72: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	29, // 73: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	32, // 74: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	39, // 75: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
-	45, // 76: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	52, // 77: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	55, // 78: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	57, // 79: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	59, // 80: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	60, // 81: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
-	4,  // 82: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
-	66, // 83: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
-	69, // 84: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	71, // 85: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	73, // 86: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	75, // 87: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	24, // 88: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	77, // 89: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	80, // 90: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	82, // 91: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	5,  // 92: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	19, // 93: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	23, // 94: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
-	27, // 95: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	30, // 96: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	35, // 97: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	40, // 98: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
-	46, // 99: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	53, // 100: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	56, // 101: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	58, // 102: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	64, // 103: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	62, // 104: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
-	5,  // 105: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
-	67, // 106: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
-	70, // 107: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	72, // 108: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	74, // 109: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	76, // 110: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	25, // 111: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	78, // 112: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	81, // 113: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	83, // 114: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	92, // [92:115] is the sub-list for method output_type
-	69, // [69:92] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	6,   // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
+	8,   // 1: pairdb.storage.v1.ExchangeRequest.operations:type_name -> pairdb.storage.v1.Operation
+	7,   // 2: pairdb.storage.v1.ExchangeResponse.hello:type_name -> pairdb.storage.v1.NodeHello
+	11,  // 3: pairdb.storage.v1.ExchangeResponse.replies:type_name -> pairdb.storage.v1.Reply
+	0,   // 4: pairdb.storage.v1.Operation.kind:type_name -> pairdb.storage.v1.Kind
+	1,   // 5: pairdb.storage.v1.Operation.intent:type_name -> pairdb.storage.v1.Intent
+	16,  // 6: pairdb.storage.v1.Operation.version:type_name -> pairdb.storage.v1.Version
+	9,   // 7: pairdb.storage.v1.Operation.round_keys:type_name -> pairdb.storage.v1.RoundKey
+	16,  // 8: pairdb.storage.v1.RoundKey.version:type_name -> pairdb.storage.v1.Version
+	16,  // 9: pairdb.storage.v1.KeyReport.held:type_name -> pairdb.storage.v1.Version
+	3,   // 10: pairdb.storage.v1.Reply.code:type_name -> pairdb.storage.v1.Code
+	16,  // 11: pairdb.storage.v1.Reply.held:type_name -> pairdb.storage.v1.Version
+	12,  // 12: pairdb.storage.v1.Reply.scan:type_name -> pairdb.storage.v1.ScanReply
+	10,  // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
+	13,  // 14: pairdb.storage.v1.Reply.failure:type_name -> pairdb.storage.v1.Failure
+	53,  // 15: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
+	13,  // 16: pairdb.storage.v1.ScanReply.failure:type_name -> pairdb.storage.v1.Failure
+	2,   // 17: pairdb.storage.v1.Failure.kinds:type_name -> pairdb.storage.v1.ErrorKind
+	14,  // 18: pairdb.storage.v1.Failure.older_disk:type_name -> pairdb.storage.v1.OlderDisk
+	15,  // 19: pairdb.storage.v1.Failure.preempted:type_name -> pairdb.storage.v1.Preempted
+	9,   // 20: pairdb.storage.v1.Failure.missing_keys:type_name -> pairdb.storage.v1.RoundKey
+	17,  // 21: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
+	34,  // 22: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	20,  // 23: pairdb.storage.v1.DescribeResponse.indexes:type_name -> pairdb.storage.v1.IndexProgress
+	21,  // 24: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
+	21,  // 25: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
+	28,  // 26: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
+	31,  // 27: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	34,  // 28: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	33,  // 29: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	33,  // 30: pairdb.storage.v1.ScanRequest.check_since:type_name -> pairdb.storage.v1.Moment
+	84,  // 31: pairdb.storage.v1.ScanRequest.report:type_name -> pairdb.storage.v1.ReportRequest
+	91,  // 32: pairdb.storage.v1.ScanRequest.doubt:type_name -> pairdb.storage.v1.DoubtRequest
+	92,  // 33: pairdb.storage.v1.ScanRequest.walk:type_name -> pairdb.storage.v1.WalkRequest
+	43,  // 34: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	31,  // 35: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	33,  // 36: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	42,  // 37: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	41,  // 38: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
+	33,  // 39: pairdb.storage.v1.ScanResponse.newest_gap:type_name -> pairdb.storage.v1.Moment
+	38,  // 40: pairdb.storage.v1.ScanResponse.marks:type_name -> pairdb.storage.v1.MarkedKey
+	36,  // 41: pairdb.storage.v1.ScanResponse.check:type_name -> pairdb.storage.v1.Check
+	86,  // 42: pairdb.storage.v1.ScanResponse.report:type_name -> pairdb.storage.v1.Report
+	95,  // 43: pairdb.storage.v1.ScanResponse.walked:type_name -> pairdb.storage.v1.Walked
+	37,  // 44: pairdb.storage.v1.Check.changes:type_name -> pairdb.storage.v1.RowReport
+	31,  // 45: pairdb.storage.v1.MarkedKey.position:type_name -> pairdb.storage.v1.Position
+	31,  // 46: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	16,  // 47: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	44,  // 48: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	34,  // 49: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	47,  // 50: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	50,  // 51: pairdb.storage.v1.TenantRecord.restore:type_name -> pairdb.storage.v1.RestoreState
+	51,  // 52: pairdb.storage.v1.TenantRecord.undone:type_name -> pairdb.storage.v1.UndonePeriod
+	48,  // 53: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	49,  // 54: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	48,  // 55: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	49,  // 56: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	54,  // 57: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	54,  // 58: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	61,  // 59: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	59,  // 60: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	63,  // 61: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	64,  // 62: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	13,  // 63: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
+	65,  // 64: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	68,  // 65: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
+	9,   // 66: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
+	48,  // 67: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	34,  // 68: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	34,  // 69: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	33,  // 70: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	33,  // 71: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	79,  // 72: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	79,  // 73: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	85,  // 74: pairdb.storage.v1.ReportRequest.ranges:type_name -> pairdb.storage.v1.Rows
+	93,  // 75: pairdb.storage.v1.ReportRequest.walk:type_name -> pairdb.storage.v1.Walk
+	87,  // 76: pairdb.storage.v1.Report.changes:type_name -> pairdb.storage.v1.LoggedChange
+	89,  // 77: pairdb.storage.v1.Report.locks:type_name -> pairdb.storage.v1.LockedVersion
+	95,  // 78: pairdb.storage.v1.Report.walked:type_name -> pairdb.storage.v1.Walked
+	88,  // 79: pairdb.storage.v1.LoggedChange.before:type_name -> pairdb.storage.v1.LoggedVersion
+	88,  // 80: pairdb.storage.v1.LoggedChange.after:type_name -> pairdb.storage.v1.LoggedVersion
+	90,  // 81: pairdb.storage.v1.DoubtRequest.versions:type_name -> pairdb.storage.v1.ExpiredVersion
+	85,  // 82: pairdb.storage.v1.WalkRequest.rows:type_name -> pairdb.storage.v1.Rows
+	93,  // 83: pairdb.storage.v1.WalkRequest.walk:type_name -> pairdb.storage.v1.Walk
+	94,  // 84: pairdb.storage.v1.Walk.selection:type_name -> pairdb.storage.v1.Selection
+	96,  // 85: pairdb.storage.v1.Walked.matches:type_name -> pairdb.storage.v1.Match
+	98,  // 86: pairdb.storage.v1.Walked.groups:type_name -> pairdb.storage.v1.GroupPart
+	99,  // 87: pairdb.storage.v1.Walked.fault:type_name -> pairdb.storage.v1.Fault
+	90,  // 88: pairdb.storage.v1.Walked.expired:type_name -> pairdb.storage.v1.ExpiredVersion
+	89,  // 89: pairdb.storage.v1.Walked.locks:type_name -> pairdb.storage.v1.LockedVersion
+	97,  // 90: pairdb.storage.v1.Match.clock:type_name -> pairdb.storage.v1.MatchClock
+	4,   // 91: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	18,  // 92: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	22,  // 93: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
+	26,  // 94: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	29,  // 95: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	32,  // 96: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	39,  // 97: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
+	45,  // 98: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	52,  // 99: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	55,  // 100: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	57,  // 101: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	59,  // 102: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	60,  // 103: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	4,   // 104: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
+	66,  // 105: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
+	69,  // 106: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	71,  // 107: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	73,  // 108: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	75,  // 109: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	24,  // 110: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	77,  // 111: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	80,  // 112: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	82,  // 113: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	5,   // 114: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	19,  // 115: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	23,  // 116: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
+	27,  // 117: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	30,  // 118: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	35,  // 119: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	40,  // 120: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
+	46,  // 121: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	53,  // 122: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	56,  // 123: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	58,  // 124: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	64,  // 125: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	62,  // 126: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	5,   // 127: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
+	67,  // 128: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
+	70,  // 129: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	72,  // 130: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	74,  // 131: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	76,  // 132: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	25,  // 133: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	78,  // 134: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	81,  // 135: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	83,  // 136: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	114, // [114:137] is the sub-list for method output_type
+	91,  // [91:114] is the sub-list for method input_type
+	91,  // [91:91] is the sub-list for extension type_name
+	91,  // [91:91] is the sub-list for extension extendee
+	0,   // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -7387,7 +9467,7 @@ func file_internal_storagepb_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   80,
+			NumMessages:   96,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

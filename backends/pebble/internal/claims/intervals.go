@@ -132,10 +132,14 @@ func (t *Table) covering(key *coord.Position, now time.Time) coord.Priority {
 	if coord.IsInternalKey(key.Key) {
 		return coord.Priority{}
 	}
-	inRanges := keyname.Database(key.Key) == 0
+	database := keyname.Database(key.Key)
 	for _, i := range t.intervals[key.Keyspace] {
-		selects := (len(i.keys) == 0 && inRanges) || coord.HasKey(i.keys, key.Key)
-		if selects && now.Before(i.ends) && i.Contains(key.Key) {
+		if !now.Before(i.ends) || !i.Contains(key.Key) {
+			continue
+		}
+		// A range of database 0 passes over the names of the others.
+		inRange := len(i.keys) == 0 && (database == 0 || database == keyname.Database(i.Low))
+		if inRange || coord.HasKey(i.keys, key.Key) {
 			return i.claim
 		}
 	}

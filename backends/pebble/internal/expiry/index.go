@@ -265,3 +265,28 @@ func (x *Index) Visit(cursor *Position, end Position, visit func(Position) error
 	*cursor = end
 	return more, failure
 }
+
+// Walk passes the entries from a position on to visit, or those before it, the latest first. It stops when visit
+// returns false or fails. Any goroutine may call it.
+func Walk(r pebble.Reader, from Position, backwards bool, visit func(Position) (more bool, err error)) error {
+	it, err := r.NewIter(layout.Bounds(layout.Expiry))
+	if err != nil {
+		return layout.Explain(err)
+	}
+	defer it.Close()
+
+	first, next := it.SeekGE, it.Next
+	if backwards {
+		first, next = it.SeekLT, it.Prev
+	}
+	for valid := first(from.Append(nil)); valid; valid = next() {
+		p, err := decode(it.Key())
+		if err != nil {
+			return err
+		}
+		if more, err := visit(p); err != nil || !more {
+			return err
+		}
+	}
+	return layout.Explain(it.Error())
+}

@@ -163,3 +163,30 @@ func (s *search) finish() (Candidates, error) {
 	}
 	return s.result, nil
 }
+
+// EachUntimed passes visit the keys whose entries are always due, among which are all locked ones. The index must be
+// complete.
+func EachUntimed(r pebble.Reader, visit func(*coord.Position) error) error {
+	it, err := r.NewIter(layout.Bounds(layout.Garbage))
+	if err != nil {
+		return layout.Explain(err)
+	}
+	defer it.Close()
+
+	for bucket := range uint16(1 << bucketBits) {
+		prefix := appendPrefix(nil, bucket, schedule{kind: untimed})
+		for valid := it.SeekGE(prefix); valid && bytes.HasPrefix(it.Key(), prefix); valid = it.Next() {
+			token, keyspace, key, err := layout.SplitKey(it.Key()[prefixBytes-1:]) // It ignores the first byte.
+			if err == nil {
+				err = visit(&coord.Position{Token: token, Keyspace: string(keyspace), Key: string(key)})
+			}
+			if err != nil {
+				return err
+			}
+		}
+		if err := it.Error(); err != nil {
+			return layout.Explain(err)
+		}
+	}
+	return nil
+}

@@ -23,6 +23,7 @@ package hashtree
 
 import (
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
@@ -228,6 +229,29 @@ func (t *Tree) Checksums(span ring.Span, into *Table) (rest []ring.Span) {
 		from, rest, more = t.addLeaves(from, span.Last, into, rest)
 	}
 	return rest
+}
+
+// AddParts adds the checksum of a keyspace in each part of a division to sums. It reports false if the tree is not
+// counted, or has some of the keyspace's keys in a leaf with several parts.
+func (t *Tree) AddParts(sums []uint64, keyspace string, d *coord.Division) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range t.leaves {
+		entries := t.leaves[i].entries
+		at, found := slices.BinarySearchFunc(entries, keyspace, func(e entry, keyspace string) int {
+			return strings.Compare(e.keyspace.Value(), keyspace)
+		})
+		if !found {
+			continue
+		}
+		leaf := t.span(i)
+		stretch := d.StretchOf(leaf.First)
+		if d.StretchOf(leaf.Last) != stretch {
+			return false
+		}
+		sums[d.Parts[stretch]] ^= entries[at].sum
+	}
+	return t.totals.Counted
 }
 
 // workAtOnce is about how many leaves and entries Checksums adds up before releasing the lock for waiting commits.

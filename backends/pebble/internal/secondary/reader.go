@@ -61,7 +61,7 @@ func (r *Reader) Close(now time.Duration) {
 	for _, it := range r.iterators {
 		_ = it.Close() // The walks have returned any error.
 	}
-	if len(r.empty) > 0 {
+	if len(r.empty) > 0 && r.since != nil {
 		r.set.addGaps(r.req.Keyspace, r.empty, r.since, now)
 	}
 }

@@ -369,6 +369,9 @@ func (o orders) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) 
 			o.byName.Add(1)
 		}
 	}
+	if _, isReading := req.(coord.ReportRequest); isReading {
+		o.byName.Add(1)
+	}
 	return o.Replica.Ask(ctx, h, req)
 }
 

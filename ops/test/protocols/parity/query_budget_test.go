@@ -104,44 +104,30 @@ func TestCountLeavesTheTenantItsOtherRequests(t *testing.T) {
 	}
 }
 
-func TestQueryThatCannotAffordItsCrowdedKeysFailsBeforeReadingThem(t *testing.T) {
+func TestQueryThatCannotAffordItsCrowdedKeysFailsAtTheTenantsRate(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		const keys = 60
 		s.createIndex("d/", "tags[]")
-		s.putDocuments("d/%d", 60, crowdedDocument(0))
+		s.putDocuments("d/%d", keys, crowdedDocument(0))
 		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(5))})
 
 		_, failed := queriers(s, "")["gRPC"](`{"tags[]":1}`, `"prefix":"d/"`)
-		reads := s.Engine().Queries.Reads.Load()
-		explained := strings.Contains(failed.message, "locked or crowded")
-		if failed.reason != "RATE_LIMIT_EXCEEDED" || !explained || reads > 0 {
+		if reads := s.Engine().Queries.Reads.Load(); failed.reason != "RATE_LIMIT_EXCEEDED" || reads >= keys {
 			t.Errorf("after %d reads: %+v", reads, failed)
 		}
 	})
 }
 
-func TestRefusalForCrowdedKeysIsChargedAndNotRepeated(t *testing.T) {
+func TestEachCrowdedKeyCostsARead(t *testing.T) {
 	tier.Long(t)
 	withScale(t, 1<<30, func(s *scale) {
 		const keys = coord.MaxOpaqueKeys + 1
 		s.createIndex("d/", "tags[]")
 		s.putDocuments("d/%04d", keys, crowdedDocument(0))
-		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(scanRate))})
-		counts := new(scanCounts)
-		for _, n := range s.Nodes() {
-			n.Intercept(countingReplica{n.Store(), counts})
-		}
 
-		var failed result
-		var operations int
-		got := s.weigh(func() {
-			operations = s.costOf(func() { _, failed = queriers(s.site, "")["gRPC"](`{"tags[]":2}`, `"prefix":"d/"`) })
-		})
-		// A node may be asked for a digest first.
-		if scans := counts.scans.Load(); failed.reason != "INDEX_NOT_FOUND" || scans > 2*int64(len(s.Nodes())) {
-			t.Errorf("after %d scans: %+v", scans, failed)
-		}
-		if operations < keys/coord.NamesPerOperation || got.charged < coord.MaxOpaqueKeys*int64(len("d/0000")) {
-			t.Errorf("the refusal costs %d operations and %d bytes", operations, got.charged)
+		_, failed := queriers(s.site, "")["gRPC"](`{"tags[]":2}`, `"prefix":"d/"`)
+		if reads := s.Engine().Queries.Reads.Load(); failed.reason != "" || reads != keys {
+			t.Errorf("after %d reads: %+v", reads, failed)
 		}
 	})
 }

@@ -1,0 +1,47 @@
+package query
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/internal/cluster"
+)
+
+// A merged page needs no reading. A majority sends its entries or names, and package moment makes the result show one
+// moment. These files have it: page, result, entries, scan, opaque_keys, reads, probe, ranking, groups, measures, runs,
+// summary and misfits. A page is merged
+//
+//   - before coord.ClusterVersion9, whose nodes make no reports,
+//   - while a migration has left too few nodes that have all of some keys (cluster.ErrMoving),
+//   - while the nodes are building their index of names, or that in which they find their locks,
+//   - and if it needs no moment: for one key, and in the search of a unique index (exact.go).
+//
+// Its invariant: a node shows every term of the version that it holds, by an entry, or else calls the key opaque. What
+// some nodes show is trusted only if a majority has that version, and is otherwise read at quorum.
+
+// walk returns the outcome of a plan, which is nil for a walk of names, and may probe some others.
+func (q *query) walk(
+	ctx context.Context, v *cluster.View, tenant *coord.Tenant, plan *plan, reserve []*plan, hasty bool,
+) (*outcome, error) {
+	needsMoment := q.onlyPlan == nil && !q.names.SelectsOneKey()
+	if v.Topology.ClusterVersion() >= coord.ClusterVersion9 && needsMoment && !q.merges {
+		o, err := q.read(ctx, v, tenant, plan, reserve)
+		q.merges = errors.Is(err, cluster.ErrMoving) || (plan == nil && lacksIndex(err))
+		if !q.merges {
+			return o, err
+		}
+	}
+
+	var p *page
+	var err error
+	if plan == nil {
+		p, err = q.mergeNames(ctx, v, tenant, reserve)
+	} else {
+		p, err = q.mergeEntries(ctx, v, tenant, plan, reserve, hasty)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p.outcome()
+}
