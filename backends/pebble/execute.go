@@ -216,7 +216,7 @@ func (n *Node) walkOn(ctx context.Context, h coord.Header, req *coord.WalkReques
 	}
 	defer n.views.release(v)
 	if req.Rows.Keyspace != v.keyspace || (req.Rows.Index != 0 && (v.index == nil || v.index.ID() != req.Rows.Index)) {
-		return out, fmt.Errorf("%w: %w: the snapshot is of other rows", coord.ErrReplicaRejected, coord.ErrInvalidRequest)
+		return out, fmt.Errorf("%w: %w: the snapshot has other rows", coord.ErrReplicaRejected, coord.ErrInvalidRequest)
 	}
 
 	err := n.inSlot(ctx, v.keyspace, h, func() error {

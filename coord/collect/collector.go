@@ -115,7 +115,7 @@ func (c *Collector) Reads(row *Row) bool {
 
 // Add judges a row, and reports whether it matches.
 func (c *Collector) Add(row *Row) (matches bool) {
-	// A sort by key meets the keys of earlier pages again. It must not judge them, because a patch may have made misfits.
+	// A sort by key meets the keys of earlier pages again. It must not judge them: a patch may have made misfits.
 	if c.ByKey && !c.admits(coord.KeyOfEntry(row.Name)) {
 		return false
 	}

@@ -30,8 +30,9 @@ func readReportRequest(m *pb.ReportRequest) coord.ReportRequest {
 	return coord.ReportRequest{
 		Share:  coord.Share{Keyspace: m.Keyspace, Division: division, Parts: readParts(m.Parts)},
 		Ranges: convert.Each(m.Ranges, readRows), Reverse: m.Reverse, Tail: time.Duration(m.Tail), Narrow: m.Narrow,
-		NarrowTo: string(m.NarrowTo), Since: coord.LogPosition{Incarnation: m.SinceIncarnation, Changes: m.SinceChanges},
-		Claim: coord.Claim{Transaction: coord.Since(m.Claim), For: time.Duration(m.ClaimFor)}, Walk: readWalk(m.Walk),
+		NarrowTo: string(m.NarrowTo),
+		Since:    coord.LogPosition{Incarnation: m.SinceIncarnation, Changes: m.SinceChanges},
+		Claim:    coord.Claim{Transaction: coord.Since(m.Claim), For: time.Duration(m.ClaimFor)}, Walk: readWalk(m.Walk),
 	}
 }
 
@@ -49,7 +50,8 @@ func textOfBytes(b []byte) string { return string(b) }
 
 func rowsMessage(r coord.Rows) *pb.Rows {
 	return &pb.Rows{
-		Keyspace: r.Keyspace, Prefix: []byte(r.Prefix), Index: uint64(r.Index), Fixed: convert.Each(r.Fixed, bytesOfText),
+		Keyspace: r.Keyspace, Prefix: []byte(r.Prefix), Index: uint64(r.Index),
+		Fixed: convert.Each(r.Fixed, bytesOfText),
 		Start: []byte(r.Start), End: []byte(r.End), Keys: namesOf(r.Keys), Tokens: tokensOf(r.Keys),
 		AllDatabases: r.AllDatabases,
 	}
@@ -144,7 +146,9 @@ func lockedMessage(l coord.LockedVersion) *pb.LockedVersion {
 }
 
 func readLocked(m *pb.LockedVersion) coord.LockedVersion {
-	return coord.LockedVersion{Key: m.Key, Part: coord.Part(m.Part), Timestamp: m.Timestamp, Value: m.Value, Lock: m.Lock}
+	return coord.LockedVersion{
+		Key: m.Key, Part: coord.Part(m.Part), Timestamp: m.Timestamp, Value: m.Value, Lock: m.Lock,
+	}
 }
 
 func expiredMessage(v coord.ExpiredVersion) *pb.ExpiredVersion {

@@ -101,7 +101,8 @@ func samples() []sample {
 			resp.Changes[0].Keyspace = r.Keyspace
 		}),
 		sampleOf(func(r *coord.ReportRequest, report *coord.Report) {
-			r.Division.Starts[0], r.Division.Parts[0] = 0, 0
+			r.Division.Starts[0] = 0
+			r.Division.Parts[0] = 0
 			r.Ranges[0].Keys[0].Keyspace = ""
 			report.Walked.Expired[0].Keyspace = r.Keyspace
 		}),

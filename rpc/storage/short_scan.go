@@ -58,7 +58,10 @@ func isShort(req coord.NodeRequest) bool {
 
 // isShortWalk reports whether a walk, which may be nil, is worth no RPC.
 func isShortWalk(w *coord.Walk) bool {
-	return w == nil || (w.Budget.Names <= coord.ShortWalkNames && max(w.Budget.Bytes, w.ValueBytes) <= coord.ShortWalkBytes)
+	if w == nil {
+		return true
+	}
+	return w.Budget.Names <= coord.ShortWalkNames && max(w.Budget.Bytes, w.ValueBytes) <= coord.ShortWalkBytes
 }
 
 // isOfReading reports whether a request belongs to a reading. Its response shares no memory with the node.

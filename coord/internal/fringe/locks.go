@@ -33,7 +33,8 @@ func (t *Try) meetFringe() {
 
 func (t *Try) meetVersion(c *coord.LoggedChange, v *coord.LoggedVersion) {
 	if v.Lock != 0 {
-		t.meetLocks([]coord.LockedVersion{{Key: c.Key, Part: c.Part, Timestamp: v.Timestamp, Value: v.Value, Lock: v.Lock}})
+		lock := coord.LockedVersion{Key: c.Key, Part: c.Part, Timestamp: v.Timestamp, Value: v.Value, Lock: v.Lock}
+		t.meetLocks([]coord.LockedVersion{lock})
 	}
 }
 

@@ -106,14 +106,17 @@ func (w *world) transact(keys ...string) {
 		locked := at
 		for _, key := range keys {
 			v := current[key]
-			v.Sum, v.Timestamp, v.Lock = w.Uint64(), int64(at), lock
+			v.Sum = w.Uint64()
+			v.Timestamp = int64(at)
+			v.Lock = lock
 			locked = max(locked, w.send(key, v, at, true))
 		}
 
 		for _, key := range keys {
 			unlocked := locked + w.delay()
 			v := current[key]
-			v.Sum, v.Timestamp = w.Uint64(), int64(unlocked)
+			v.Sum = w.Uint64()
+			v.Timestamp = int64(unlocked)
 			if w.IntN(4) > 0 {
 				v = w.newValue(unlocked)
 				v.step = current[key].step + 1

@@ -110,12 +110,15 @@ func (q *query) newExecution(v *cluster.View, tenant *coord.Tenant, plan *plan) 
 func (q *query) rowsOf(tenant *coord.Tenant, plan *plan) coord.Rows {
 	rows := coord.Rows{Keyspace: tenant.Keyspace, Prefix: q.Prefix}
 	if plan != nil {
-		rows.Index, rows.Fixed = plan.index.ID(), plan.fixed
-		rows.Start, rows.End = plan.names.Low, plan.names.High
+		rows.Index = plan.index.ID()
+		rows.Fixed = plan.fixed
+		rows.Start = plan.names.Low
+		rows.End = plan.names.High
 		return rows
 	}
 
-	rows.Start, rows.End = q.names.Start, q.names.End
+	rows.Start = q.names.Start
+	rows.End = q.names.End
 	rows.Keys = slices.Grow(rows.Keys, len(q.names.Keys))
 	for _, key := range q.names.Keys {
 		inDatabase := q.names.Database == coord.AllDatabases || q.names.Database == keyname.Database(key)
@@ -130,7 +133,8 @@ func (q *query) rowsOf(tenant *coord.Tenant, plan *plan) coord.Rows {
 func (q *query) rowsAfter(rows coord.Rows, name string, pastFolder bool) coord.Rows {
 	above := name + "\x00"
 	if folder := q.folderOf(name); pastFolder && folder != "" {
-		name, above = folder, coord.IntervalOf(folder, "", "").High
+		name = folder
+		above = coord.IntervalOf(folder, "", "").High
 	}
 	switch {
 	case name == "":
@@ -150,7 +154,10 @@ func (q *query) selectionOf(plan *plan) coord.Selection {
 		MaxBytes: q.maxBytes(), MaxValue: -1, Collections: q.names.Metadata, Delimiter: q.names.Delimiter,
 	}
 	if q.needsSort(plan) {
-		s.Sorts, s.OrderBy, s.Inverted, s.ByKey = true, q.OrderBy, q.inverted, q.ByKey
+		s.Sorts = true
+		s.OrderBy = q.OrderBy
+		s.Inverted = q.inverted
+		s.ByKey = q.ByKey
 		s.OmitsOffset = false
 		s.Limit++ // One more shows whether the result ends with the page.
 	}
@@ -164,7 +171,8 @@ func (q *query) selectionOf(plan *plan) coord.Selection {
 		s.MaxBytes = math.MaxInt
 	}
 	if q.Count && q.Limit > 0 && !q.collects() {
-		s.Offset, s.Limit = q.Limit-1, 1 // A part of a count needs only its last name.
+		s.Offset = q.Limit - 1
+		s.Limit = 1 // A part of a count needs only its last name.
 	}
 
 	if q.Limit == 0 {
@@ -172,14 +180,18 @@ func (q *query) selectionOf(plan *plan) coord.Selection {
 	}
 	decidedByIndex := plan != nil && len(plan.rest) == 0 && (!s.Sorts || s.ByKey) && !s.Aggregates()
 	if !q.listing && !decidedByIndex {
-		s.Documents, s.Where = true, q.Where
+		s.Documents = true
+		s.Where = q.Where
 	}
 	return s
 }
 
 // addAggregate gives a selection the query's groups and measures.
 func (q *query) addAggregate(s *coord.Selection, plan *plan) {
-	s.GroupBy, s.Sum, s.Min, s.Max = q.GroupBy, q.Sum, q.Min, q.Max
+	s.GroupBy = q.GroupBy
+	s.Sum = q.Sum
+	s.Min = q.Min
+	s.Max = q.Max
 	s.RunFields, s.InRuns = q.groupingFields(plan)
 }
 
@@ -304,7 +316,10 @@ func (x *execution) collect(ctx context.Context, streams []*stream) (o *outcome,
 		return nil, err
 	}
 
-	o.plan, o.sorts, o.walked, o.misfit = x.plan, x.selection.Sorts, x.walked, x.progress.misfit
+	o.plan = x.plan
+	o.sorts = x.selection.Sorts
+	o.walked = x.walked
+	o.misfit = x.progress.misfit
 	return o, x.fetchValues(ctx, o)
 }
 

@@ -16,13 +16,15 @@ func (x *execution) include(ctx context.Context, o *outcome) error {
 		return err
 	}
 	o.followed = true
-	return x.Include.Follow(&page, func(req coord.KeysRequest) (coord.KeysPage, error) { return x.listIncluded(ctx, req) })
+	list := func(req coord.KeysRequest) (coord.KeysPage, error) { return x.listIncluded(ctx, req) }
+	return x.Include.Follow(&page, list)
 }
 
 // listIncluded adds some named keys to the reading, and lists them.
 func (x *execution) listIncluded(ctx context.Context, req coord.KeysRequest) (coord.KeysPage, error) {
 	q := x.newListing(req)
-	q.budget, q.ends = x.budget, x.ends
+	q.budget = x.budget
+	q.ends = x.ends
 	named := q.newExecution(x.view, x.tenant, nil)
 	if named == nil {
 		return q.keysPage(&outcome{ended: true}), nil

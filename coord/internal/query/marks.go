@@ -36,7 +36,9 @@ var errFoundMisfit = errors.New("a marked key is a misfit")
 // examineMarks looks for a misfit among the keys that the index has marked.
 func (x *execution) examineMarks(ctx context.Context, o *outcome) error {
 	rows := x.rows
-	rows.Fixed, rows.Start, rows.End = []string{term.Mark}, "", ""
+	rows.Fixed = []string{term.Mark}
+	rows.Start = ""
+	rows.End = ""
 	streams := slices.DeleteFunc(x.newStreams(rows), func(s *stream) bool { return !s.executor.First.HasMarks })
 	if len(streams) == 0 || o.misfit != "" {
 		return nil

@@ -89,7 +89,8 @@ func (p *pager) queueCrowded(ctx context.Context) error {
 		return nil
 	}
 	selection := p.ofCrowded(p.selection)
-	selection.Sorts, selection.OmitsOffset = true, false
+	selection.Sorts = true
+	selection.OmitsOffset = false
 	best := collect.NewRanking(selection.Offset+selection.Limit, p.Reverse)
 	before := p.matched
 	if err := p.drain(ctx, streams, selection, p.rankInto(best)); err != nil {
@@ -199,7 +200,9 @@ func (p *pager) countOn(ctx context.Context) error {
 		}
 
 		s := p.selection
-		s.Offset, s.Limit, s.CountUpTo = 0, 0, p.CountUpTo-p.matched
+		s.Offset = 0
+		s.Limit = 0
+		s.CountUpTo = p.CountUpTo - p.matched
 		if _, err := p.goesOn(ctx, false); err != nil {
 			return err
 		}

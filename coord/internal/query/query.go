@@ -110,7 +110,8 @@ func (q *query) page(ctx context.Context, m coord.Meter) (coord.QueryPage, error
 		return page, err
 	}
 	// No reading has served the page, so the keys have a moment of their own.
-	return page, q.Include.Follow(&page, func(req coord.KeysRequest) (coord.KeysPage, error) { return q.Keys(ctx, m, req) })
+	list := func(req coord.KeysRequest) (coord.KeysPage, error) { return q.Keys(ctx, m, req) }
+	return page, q.Include.Follow(&page, list)
 }
 
 // execute returns the outcome of a valid query.

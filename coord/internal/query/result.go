@@ -308,7 +308,9 @@ func (p *page) outcome() (o *outcome, err error) {
 		o.results = max(len(p.found), o.total)
 		o.count = len(p.shown())
 	}
-	o.last, o.ended, o.full = p.last, p.ended, p.full
+	o.last = p.last
+	o.ended = p.ended
+	o.full = p.full
 	_, o.pastFolder = p.folders[p.folderOf(p.last)]
 	if p.misfit != nil {
 		o.misfit = p.misfit.String()

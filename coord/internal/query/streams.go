@@ -54,7 +54,8 @@ func (x *execution) crowdedStreams() (streams []*stream) {
 	for _, e := range x.reading.Executors {
 		if e.First.HasCrowded {
 			rows := x.rows
-			rows.Start, rows.End = "", ""
+			rows.Start = ""
+			rows.End = ""
 			streams = append(streams, &stream{executor: e, rows: rows, crowded: true})
 		}
 	}
@@ -63,9 +64,12 @@ func (x *execution) crowdedStreams() (streams []*stream) {
 
 // ofCrowded returns a selection of entries as it applies to crowded keys, of which the index tells nothing.
 func (x *execution) ofCrowded(s coord.Selection) coord.Selection {
-	s.Documents, s.Where, s.InRuns = true, x.Where, false
+	s.Documents = true
+	s.Where = x.Where
+	s.InRuns = false
 	if !s.Sorts {
-		s.OrderBy, s.After = x.plan.free, x.first
+		s.OrderBy = x.plan.free
+		s.After = x.first
 	}
 	return s
 }
@@ -139,7 +143,8 @@ func (x *execution) walkOn(ctx context.Context, streams []*stream, selection coo
 	for i, s := range streams {
 		s.fresh = &results[i]
 		if isPart[i] && s.fresh.Ended {
-			s.fresh.Ended, s.fresh.Complete = false, false
+			s.fresh.Ended = false
+			s.fresh.Complete = false
 		}
 	}
 	return nil

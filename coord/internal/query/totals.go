@@ -48,17 +48,21 @@ func (q *query) showGroups(ctx context.Context, groups *collect.Groups) (shown [
 // tallyPart returns the groups of a part of a count. Only the merged names have shown where that ends.
 func (x *execution) tallyPart(ctx context.Context, o *outcome) ([]coord.Group, error) {
 	selection := x.selection
-	selection.Offset, selection.Limit = 0, 0
-	selection.Documents, selection.Where = true, x.Where
+	selection.Offset = 0
+	selection.Limit = 0
+	selection.Documents = true
+	selection.Where = x.Where
 	x.addAggregate(&selection, x.plan)
 
 	rows := x.rows
 	switch {
 	case o.ended:
 	case x.Reverse:
-		rows.Start, selection.Through = o.last, o.last
+		rows.Start = o.last
+		selection.Through = o.last
 	default:
-		rows.End, selection.Through = o.last+"\x00", o.last
+		rows.End = o.last + "\x00"
+		selection.Through = o.last
 	}
 
 	walked := x.walked

@@ -60,7 +60,8 @@ func (o *outcome) endBefore(i int, q *query) {
 	o.count = i
 	o.last = o.shown[i-1].Name
 	o.pastFolder = q.folderOf(o.last) != ""
-	o.ended, o.full = false, false
+	o.ended = false
+	o.full = false
 }
 
 // nextValues returns the first of some keys whose values the budget can pay for, and at least one.
@@ -110,7 +111,8 @@ func (x *execution) fetch(ctx context.Context, matches []*coord.Match) error {
 		x.payValues(w.Matches)
 		for _, found := range w.Matches {
 			if m := byKey[found.Name]; m != nil && found.Valued && found.Change == m.Change {
-				m.Value, m.Valued = found.Value, true
+				m.Value = found.Value
+				m.Valued = true
 			}
 		}
 		isMissing := func(key coord.Position) bool { return key.Key <= w.Last && !byKey[key.Key].Valued }

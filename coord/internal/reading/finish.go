@@ -94,7 +94,9 @@ func (g *Reading) fetch(ctx context.Context) error {
 	ask := func(ctx context.Context, node *cluster.Peer) (coord.Report, error) {
 		i := slices.Index(g.nodes, node)
 		req := g.report
-		req.Tail, req.Narrow, req.NarrowTo = 0, false, ""
+		req.Tail = 0
+		req.Narrow = false
+		req.NarrowTo = ""
 		req.Since = g.positions[i]
 		req.Claim = claim
 		return g.askForReport(ctx, &g.panel.Members[i], req)

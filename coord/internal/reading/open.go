@@ -195,7 +195,9 @@ func (g *Reading) askAll(ctx context.Context, claim coord.Claim) error {
 			req.Walk.Executes = m.Executes
 		}
 		w.Report, err = g.askForReport(ctx, m, req)
-		w.Parts, w.Executes, w.Took = m.Parts, m.Executes, time.Since(moment)
+		w.Parts = m.Parts
+		w.Executes = m.Executes
+		w.Took = time.Since(moment)
 		return w, err
 	}
 	var errs []error

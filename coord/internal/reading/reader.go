@@ -1,8 +1,8 @@
 // Package reading runs a query where its data lies, and makes the result show one moment during the call.
 //
 // One replica of each part walks a snapshot, and the rest of a majority vouches for it. Package fringe has those rules,
-// and decides. This package chooses the nodes (cluster.Panel), carries the messages, and finds a way on after a try that
-// was void:
+// and decides. This package chooses the nodes (cluster.Panel), carries the messages, and finds a way on after a void
+// try:
 //
 //   - After a change, it tries again. From the fifth try on, it claims the names, so that younger writers wait. If they
 //     were claimed a moment ago, it first lets the writers have their turn. Under a claim, a reading does not walk, and

@@ -60,7 +60,8 @@ func putRandomDocuments(c *cluster.Cluster, r *rand.Rand) (keys []string) {
 		key := fmt.Sprintf("%s%02d", anyOf(r, "", "a/", "a/b/", "m/"), i)
 		tags := anyOf(r, "", "1", "1", "1,2", "2", "1,2", "2", "1"+strings.Repeat(",1", term.MaxElements))
 		padding := strings.Repeat(" ", anyOf(r, 0, 0, 0, 0, 300, coord.ShortValueBytes))
-		value := fmt.Sprintf(`{"rank":%d,"n":%s,"tags":[%s]}%s`, r.IntN(6), anyOf(r, "1", "-2.50", "3e2"), tags, padding)
+		n := anyOf(r, "1", "-2.50", "3e2")
+		value := fmt.Sprintf(`{"rank":%d,"n":%s,"tags":[%s]}%s`, r.IntN(6), n, tags, padding)
 		switch r.IntN(10) {
 		case 0:
 			c.Put(key, "no JSON")
@@ -123,7 +124,9 @@ func allFound(c *cluster.Cluster, m coord.Meter, req coord.QueryRequest) string 
 		if page.Next == nil {
 			return text
 		}
-		req.After, req.Offset, req.CountUpTo = page.Next, 0, 0
+		req.After = page.Next
+		req.Offset = 0
+		req.CountUpTo = 0
 	}
 	c.Fatalf("the pages do not end: %.1500s", text)
 	return text
@@ -142,8 +145,10 @@ func randomListing(r *rand.Rand, keys []string) coord.KeysRequest {
 		Values: r.IntN(2) == 0, Metadata: true,
 	}
 	if r.IntN(3) > 0 {
-		req.Prefix, req.Delimiter = anyOf(r, "", "a/"), anyOf(r, "", "/")
-		req.Start, req.End = anyOf(r, "", "a/3"), anyOf(r, "", "", "m/3")
+		req.Prefix = anyOf(r, "", "a/")
+		req.Delimiter = anyOf(r, "", "/")
+		req.Start = anyOf(r, "", "a/3")
+		req.End = anyOf(r, "", "", "m/3")
 		return req
 	}
 	for i := range keys {

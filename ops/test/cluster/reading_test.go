@@ -203,7 +203,8 @@ var includeSharesTheMoment = indexed(cluster.Config{Nodes: 4, AlwaysLock: true},
 	n := 0
 	c.Client(30*time.Millisecond, func() {
 		n++
-		due, void := fmt.Sprint("invoice/", n%2), fmt.Sprint("invoice/", (n+1)%2)
+		due := fmt.Sprint("invoice/", n%2)
+		void := fmt.Sprint("invoice/", (n+1)%2)
 		transact(c, cluster.Values{"order": order(n), due: "due", void: "void"})
 	})
 

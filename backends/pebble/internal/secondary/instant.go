@@ -32,7 +32,8 @@ func (s *Set) Capture(id coord.IndexID, keyspace string, openSnapshot func()) (*
 		return nil, coord.ErrIndexIncomplete
 	}
 	openSnapshot()
-	return &Instant{MayBeCrowded: x.progress.Crowded > 0, set: s, index: x, gaps: s.gaps.Of(keyspace), since: s.latest}, nil
+	gaps := s.gaps.Of(keyspace)
+	return &Instant{MayBeCrowded: x.progress.Crowded > 0, set: s, index: x, gaps: gaps, since: s.latest}, nil
 }
 
 // ID returns the id of the index.

@@ -19,7 +19,7 @@ func withoutRecovery() []string {
 		redis.Stop storage.Stop stream.Stop txn.contest txn.whileAlive watch.begin watch.Found watch.run
 		watch.take console.serveChanges cluster.confirm turns.advance`,
 		// The goroutine only removes a key from a set.
-		`kv.end txn.noteShared`,
+		`kv.end reading.succeed txn.noteShared`,
 		// The work is maintenance, for which no request waits.
 		`cluster.RunAll cluster.retire console.New entry.writeUnlessRepeated gc.deleteEnded gc.Run handoff.Run
 		gc.run handoff.startReplays isolation.probeMajority kv.Run txn.ResolveAbandoned writelog.New`,

@@ -12,7 +12,7 @@ const module = "github.com/pairdb/coordinator/"
 // and that each driver and framework is used in one place only.
 func TestArrowsPointOneWay(t *testing.T) {
 	const (
-		contract = ".coord coord/acceptor coord/backoff coord/decimal coord/guard coord/headcodec " +
+		contract = ".coord coord/acceptor coord/backoff coord/collect coord/decimal coord/guard coord/headcodec " +
 			"coord/idempotency coord/keyname coord/panics coord/term coord/textfile coord/workers ring"
 		decisions = contract + " coord/internal/protocol coord/internal/topology"
 		knowledge = decisions + " coord/internal/catalog coord/internal/cluster coord/internal/witness"
@@ -42,12 +42,14 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/horizon", knowledge},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
 		{"coord/internal/moment", knowledge},
-		{"coord/internal/query", knowledge + " coord/internal/kv coord/internal/moment"},
+		{"coord/internal/fringe", contract},
+		{"coord/internal/reading", knowledge + " coord/internal/kv coord/internal/fringe"},
+		{"coord/internal/query", knowledge + " coord/internal/kv coord/internal/moment coord/internal/reading"},
 		{"coord/internal/rangescan", knowledge},
 		{"coord/internal/txn", knowledge + " coord/internal/receipt coord/internal/rangescan"},
 		{"coord/internal/unique", knowledge + " coord/internal/query coord/internal/txn"},
 		{"coord/internal/write", knowledge + " coord/internal/kv coord/internal/txn coord/internal/unique" +
-			" coord/internal/receipt coord/internal/response"},
+			" coord/internal/receipt coord/internal/response coord/internal/storename"},
 		{"coord/internal/response", contract},
 		{"coord/internal/upgrade", knowledge + " coord/internal/storename"},
 		{"coord/internal", knowledge + " coord/internal/handoff coord/internal/kv"},
