@@ -106,6 +106,9 @@ func (c *Coordinator) ReplicationFactors() []int { return c.Cluster.Catalog().Kn
 // Postponed returns the pending migrations that wait for disk space or for unfinished transactions, without I/O.
 func (c *Coordinator) Postponed() []coord.MigrationState { return c.Members.Postponed() }
 
+// HasHintsFor reports whether this coordinator has writes that a node has missed, without I/O.
+func (c *Coordinator) HasHintsFor(node string) bool { return c.handoff.Backlogs()[node].Hints > 0 }
+
 // Nodes asks each registered node for the current state, and orders the states by node id.
 func (c *Coordinator) Nodes(ctx context.Context) ([]coord.NodeState, error) {
 	return c.Cluster.Nodes(ctx, c.handoff.Backlogs()), nil

@@ -55,6 +55,10 @@ func (c currentCluster) Usable() map[string]rollcall.Node {
 	return usable
 }
 
+func (c currentCluster) HasHintsFor(node string) bool {
+	return c.of.core.Load().engine.HasHintsFor(node)
+}
+
 func (c currentCluster) Members() int { return len(c.of.core.Load().engine.Cluster.View().Members) }
 
 func (c currentCluster) Excludes(node string) bool {

@@ -8,6 +8,9 @@
 // who runs: those that the metadata store lists, and those that use other nodes. Either source is enough. The store
 // also knows a coordinator that reaches no node, and the nodes also know one that does not reach the store.
 //
+// A coordinator first delivers the writes that the node has missed, for up to maxCatchUp. Otherwise A would still be
+// behind when B stops, and queries would wait for its repair.
+//
 // The invariant: a coordinator reports to a node only while its requests would use that node. Once no node waits,
 // no message is sent.
 //
@@ -35,6 +38,7 @@ const (
 	// gatherPause lets connections that come up together share one round.
 	gatherPause = 50 * time.Millisecond
 	callTimeout = time.Second
+	maxCatchUp  = 30 * time.Second
 	// sampleSize is how many nodes that wait for nobody are asked who runs, whatever the size of the cluster.
 	sampleSize = 3
 )
@@ -51,6 +55,8 @@ type Cluster interface {
 	Self() string
 	// Usable returns the nodes that requests would use now, by id.
 	Usable() map[string]Node
+	// HasHintsFor reports whether the coordinator has writes that a node has missed.
+	HasHintsFor(node string) bool
 	// Members counts the members, whether they are usable or not.
 	Members() int
 	// Excludes reports whether the cluster has been founded, and lacks the node.
@@ -91,9 +97,11 @@ type report struct {
 	connection
 	storage.Attendance       // Attendance is the last response.
 	err                error // err is the result of the last call.
+	// catchesUpUntil is zero once the node has got its hints, or has had its time.
+	catchesUpUntil time.Time
 }
 
-func (r *report) waits() bool { return !r.Complete }
+func (r *report) waits() bool { return !r.Complete && r.catchesUpUntil.IsZero() }
 
 // Overdue returns, for each coordinator, the sorted ids of the nodes that have waited for it in vain.
 // It is safe for concurrent use.
@@ -146,7 +154,10 @@ func (c *Caller) track(cluster Cluster) {
 		if old := c.reports[id]; old != nil && old.connection == now {
 			reports[id] = old
 		} else {
-			reports[id] = &report{connection: now}
+			reports[id] = &report{connection: now, catchesUpUntil: time.Now().Add(maxCatchUp)}
+		}
+		if r := reports[id]; time.Now().After(r.catchesUpUntil) || !cluster.HasHintsFor(id) {
+			r.catchesUpUntil = time.Time{}
 		}
 	}
 	c.reports = reports

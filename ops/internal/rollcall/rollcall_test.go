@@ -103,6 +103,7 @@ type coordinator struct {
 	*Caller
 	site    *site
 	id      atomic.Value
+	hinted  atomic.Bool // hinted is set while the coordinator has hints for n3.
 	clients map[string]*storage.Client
 	stop    func()
 }
@@ -153,6 +154,8 @@ func (c *coordinator) Self() string              { return c.id.Load().(string) }
 func (c *coordinator) Members() int              { return len(c.clients) }
 func (c *coordinator) Excludes(node string) bool { return c.clients[node] == nil }
 
+func (c *coordinator) HasHintsFor(node string) bool { return node == "n3" && c.hinted.Load() }
+
 func (c *coordinator) Usable() map[string]Node {
 	usable := map[string]Node{}
 	for id, client := range c.clients {
@@ -191,6 +194,25 @@ func (s *site) restartBehind(routes ...string) {
 	s.wantReadyAfter(settle)
 	s.block(routes...)
 	s.restart("n3", 0)
+}
+
+func TestNodeWaitsForTheWritesThatItHasMissed(t *testing.T) {
+	withAndWithoutStore(t, func(s *site) {
+		s.start("c1")
+		c2 := s.start("c2")
+		c2.hinted.Store(true)
+		s.wantReadyAfter(maxCatchUp + settle)
+
+		s.restartBehind()
+		s.wantWaitingAfter(maxCatchUp/2, "n3", "by c2")
+		c2.hinted.Store(false)
+		s.wantReadyAfter(2 * roundPause)
+
+		c2.hinted.Store(true)
+		s.restartBehind()
+		s.wantWaitingAfter(maxCatchUp-time.Second, "n3", "by c2")
+		s.wantReadyAfter(settle)
+	})
 }
 
 func TestNodeWaitsForAllCoordinators(t *testing.T) {
