@@ -23,7 +23,8 @@ SIM       = ./coord/internal/sim
 CLUSTER   = ./ops/test/cluster
 # The large packages whose quick tests run in virtual time, with the longest first.
 VIRTUAL   = $(CLUSTER) ./ops/test/protocols/parity ./ops/test/engine ./coord/engine ./ops/test/operations $(SIM)
-FIND_BUGS = $(CLUSTER) ./ops/test/engine $(SIM) ./ops/test/operations ./ops/internal/backup/undo ./backends/pebble
+FIND_BUGS = $(CLUSTER) ./ops/test/engine $(SIM) ./ops/test/operations ./ops/internal/backup/undo ./backends/pebble \
+	./coord/internal/fringe
 RACE     ?= ./coord/... ./rpc/... ./backends/pebble ./ops/pairdbtest ./ops/test/clients/goclient \
 	./ops/test/support/virtualtime
 MODULES   = clients/thirdparty program/console deploy/helm

@@ -86,8 +86,12 @@ func (s *Selection) Shows(m *Match, prefix string) bool {
 	return wanted && Folder(m.Name, prefix, s.Delimiter) == ""
 }
 
-// BytesOf returns what a match counts towards MaxBytes.
+// BytesOf returns what a match counts towards MaxBytes. All proofs of a folder count the same, or a page that is full
+// on one executor could have room once it is merged.
 func (s *Selection) BytesOf(m *Match, prefix string) int {
+	if folder := Folder(m.Name, prefix, s.Delimiter); folder != "" {
+		return len(folder)
+	}
 	if s.Shows(m, prefix) {
 		return len(m.Key()) + m.Size
 	}

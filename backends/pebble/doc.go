@@ -33,6 +33,9 @@
 // Listings skip the dead names that coordinators have reported (gaps.go and hide.go).
 // Queries list the entries of secondary indexes (secondary.go).
 //
+// For a reading, the node reports its digests and latest changes (reports.go). As the executor, it also walks a
+// snapshot, and filters, sorts and sums there (execute.go and walk.go). Package fringe has the rules.
+//
 // # Failures
 //
 // A failed commit may leave a hole in the write-ahead log, and recovery discards everything after the hole.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/backends/pebble/internal/expiry"
+	"github.com/pairdb/coordinator/backends/pebble/internal/reporting"
 	"github.com/pairdb/coordinator/backends/pebble/internal/secondary"
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/collect"
@@ -31,6 +32,10 @@ func (n *Node) execute(
 
 		// The report must follow the snapshot, or that could have a change which the report lacks.
 		read()
+		if reporting.IsLong(report) {
+			req.Walk = new(*req.Walk)
+			req.Walk.Budget = coord.Work{}
+		}
 		if err := n.walkFirst(ctx, v, req, &report.Walked); err != nil {
 			return err
 		}

@@ -23,6 +23,8 @@ type reportLog struct {
 	secondary *secondaryIndexes
 	changes   []reporting.Change // changes is a reusable buffer.
 	divisions divisions
+	// unsummed has a wholeScope for a moment after the hash tree could not begin its digest.
+	unsummed sync.Map
 }
 
 // apply logs the changes of a commit, before they are visible. It leaves out what the hash tree has no checksum of.
@@ -139,7 +141,12 @@ func (n *Node) report(ctx context.Context, h coord.Header, req *coord.ReportRequ
 	report.Position.Incarnation = n.clock.incarnation
 	report.Rest = n.claims.Rest(req.Keyspace, req.Ranges[0].Names())
 	report.Busy = time.Since(at)
-	return report, n.recheck(h) // Under a newer ring, the changes may have gone to other nodes.
+	// Under a newer ring, the changes may have gone to other nodes.
+	if err := n.recheck(h); err != nil {
+		n.views.end(report.Walked.Snapshot)
+		return coord.Report{}, err
+	}
+	return report, nil
 }
 
 // loadLocks makes sure that the log has all locks. It fails with coord.ErrIndexIncomplete if the node cannot find them.

@@ -14,8 +14,18 @@ import (
 	"github.com/pairdb/coordinator/coord/keyname"
 )
 
-// countWait is how long a report waits for the count of a narrow digest, which goes on without it.
-const countWait = 20 * time.Millisecond
+const (
+	// countWait is how long a report waits for the count of a narrow digest, which goes on without it.
+	countWait = 20 * time.Millisecond
+	// sumPause is the time between two attempts at a whole digest, each of which delays the writers.
+	sumPause = 5 * time.Second
+)
+
+// wholeScope names the digest of a whole keyspace.
+type wholeScope struct {
+	keyspace string
+	division uint64
+}
 
 // reportedDigest has the ingredients of the digests in one report.
 type reportedDigest struct {
@@ -73,10 +83,19 @@ func (n *Node) wholeDigest(ctx context.Context, keyspace string, division *coord
 	}
 
 	keyspace = strings.Clone(keyspace) // The task may outlast the request.
+	whole := wholeScope{keyspace, division.ID}
+	if _, failed := n.reports.unsummed.Load(whole); failed {
+		return nil, nil
+	}
 	err := n.tasks.run(ctx, 0, func(*criticalSection) error {
 		sums := reporting.NewSums(division)
-		if n.reports.Digest(keyspace, scope) == nil && n.tree.AddParts(sums, keyspace, division) {
+		switch {
+		case n.reports.Digest(keyspace, scope) != nil:
+		case n.tree.AddParts(sums, keyspace, division):
 			n.reports.Complete(n.reports.Follow(keyspace, scope), sums, 0)
+		default:
+			n.reports.unsummed.Store(whole, true)
+			time.AfterFunc(sumPause, func() { n.reports.unsummed.Delete(whole) })
 		}
 		return nil
 	})
@@ -114,6 +133,9 @@ func (n *Node) narrowDigest(ctx context.Context, keyspace string, scope reportin
 func (n *Node) beginCount(keyspace string, scope reporting.Scope) *reporting.Digest {
 	if d := n.reports.Digest(keyspace, scope); d != nil {
 		return d
+	}
+	if !n.reports.MakeRoom(keyspace) {
+		return &reporting.Digest{} // It is never counted, so the coordinator asks again.
 	}
 	d := n.reports.Follow(keyspace, scope)
 	v := n.views.open(keyspace)

@@ -2,6 +2,7 @@ package pebble
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -90,6 +91,52 @@ func TestReports_ForgottenSnapshotIsReleased(t *testing.T) {
 		time.Sleep(2 * idleView)
 		if _, err := ask(t, n, walk); !errors.Is(err, coord.ErrSnapshotLost) || n.db.Metrics().Snapshots.Count > 0 {
 			t.Errorf("the walk returns %v, and %d snapshots are open", err, n.db.Metrics().Snapshots.Count)
+		}
+	})
+}
+
+func TestReports_UnclaimedSnapshotsMakeRoom(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := openTestNode(t, NodeOptions{})
+		time.Sleep(time.Second)
+		opening := wholeReport()
+		opening.Walk = new(coord.Walk)
+		walk := coord.WalkRequest{Snapshot: must.Value(ask(t, n, opening))(t).Walked.Snapshot, Rows: opening.Ranges[0]}
+		must.Value(ask(t, n, walk))(t)
+		for range maxKeyspaceViews - 1 {
+			must.Value(ask(t, n, opening))(t)
+		}
+		if _, err := ask(t, n, opening); !errors.Is(err, errTooManyViews) {
+			t.Errorf("beyond the limit, the error is %v", err)
+		}
+
+		time.Sleep(2 * unclaimedView)
+		must.Value(ask(t, n, opening))(t)
+		must.Value(ask(t, n, walk))(t)
+	})
+}
+
+func TestReports_NarrowDigestLastsUntilItsReadersHaveHadTime(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := openTestNode(t, NodeOptions{})
+		time.Sleep(time.Second)
+		isCounting := func(i int) bool {
+			req := wholeReport()
+			req.Narrow = true
+			req.Ranges[0].Start = fmt.Sprint(i)
+			return must.Value(ask(t, n, req))(t).Counting
+		}
+		refused := 0
+		for !isCounting(refused) && refused < 100 {
+			refused++
+		}
+		if refused == 0 || refused == 100 || isCounting(0) {
+			t.Fatalf("after %d digests, the node has none for the first range, or no limit", refused)
+		}
+
+		time.Sleep(2 * time.Second)
+		if isCounting(refused) {
+			t.Error("no digest has given way")
 		}
 	})
 }

@@ -20,6 +20,9 @@ const (
 	maxViews, maxKeyspaceViews = 4096, 512
 	// idleView is how long a view is kept without a walk. A coordinator may be waiting for a tenant's rates.
 	idleView = time.Minute
+	// A view that has had no further walk may be unknown to its coordinator, which has given up on the first. After
+	// unclaimedView, it makes room for others.
+	unclaimedView = 2 * time.Second
 )
 
 // view is the snapshot on which the executor of a reading walks.
@@ -40,6 +43,8 @@ type view struct {
 	id    uint64
 	users int
 	used  time.Time
+	// claimed is set once a request has named the id.
+	claimed bool
 }
 
 // views are the open snapshots of readings. They are safe for concurrent use.
@@ -79,7 +84,10 @@ func (vs *views) keep(v *view) (uint64, error) {
 	if vs.closed {
 		return 0, errClosed
 	}
-	if len(vs.kept) >= maxViews || vs.byKeyspace[v.keyspace] >= maxKeyspaceViews {
+	if vs.isFull(v.keyspace) {
+		vs.dropUnclaimed()
+	}
+	if vs.isFull(v.keyspace) {
 		return 0, errTooManyViews
 	}
 	v.id = rand.Uint64() | 1 // No id comes again after a restart.
@@ -89,6 +97,21 @@ func (vs *views) keep(v *view) (uint64, error) {
 	return v.id, nil
 }
 
+// isFull reports whether no further view of a keyspace may be kept. The caller holds mu.
+func (vs *views) isFull(keyspace string) bool {
+	return len(vs.kept) >= maxViews || vs.byKeyspace[keyspace] >= maxKeyspaceViews
+}
+
+// dropUnclaimed makes room. The caller holds mu.
+func (vs *views) dropUnclaimed() {
+	longAgo := time.Now().Add(-unclaimedView)
+	for _, v := range vs.kept {
+		if !v.claimed && v.users == 1 && v.used.Before(longAgo) {
+			vs.drop(v)
+		}
+	}
+}
+
 // use returns a kept view, which the caller must release, or nil.
 func (vs *views) use(id uint64) *view {
 	vs.mu.Lock()
@@ -96,6 +119,7 @@ func (vs *views) use(id uint64) *view {
 	v := vs.kept[id]
 	if v != nil {
 		v.users++
+		v.claimed = true
 	}
 	return v
 }

@@ -12,8 +12,8 @@ type expiries struct {
 	known map[string]bool // known has the keys whose expiries are settled, or are in one of the two lists.
 	// doubtful are settled unless a node doubts them. unsettled need a quorum read.
 	doubtful, unsettled []coord.ExpiredVersion
-	// unchecked is set from when a recent expiry is noted until the check after its read.
-	unchecked bool
+	// unchecked is set from when an unsettled expiry is noted until the check after its read. checked is set from then.
+	unchecked, checked bool
 }
 
 // passEnded advances the reading's time to the latest expiry that a faster clock has stored. Otherwise it could show
@@ -82,6 +82,7 @@ func (t *Try) Doubted(indexes []int) {
 	slices.Sort(indexes)
 	for _, i := range slices.Compact(indexes) {
 		t.unsettled = append(t.unsettled, t.doubtful[i])
+		t.unchecked = true
 	}
 	t.doubtful = nil
 	t.advance()

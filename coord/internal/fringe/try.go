@@ -132,6 +132,7 @@ func (t *Try) Extend(named coord.Rows, locks []coord.LockedVersion, expired []co
 	}
 	t.meetLocks(locks)
 	t.meetFringe()
+	t.unchecked = t.checked // That check has left these keys out.
 	t.noteExpired(expired)
 	t.advance()
 }
@@ -165,6 +166,7 @@ func (t *Try) check() {
 	}
 	t.later = nil
 	t.unchecked = false
+	t.checked = true
 	if t.touches() {
 		t.stage = Touched
 		return

@@ -145,6 +145,20 @@ var stories = map[string]story{
 		store(tr.of(t), head(2, 2*at))
 		tr.of(t)
 	}},
+	"a doubted expiry is stored, and then checked": {trail{doubting, storing, checks}, func(p *pair, tr *trail) {
+		p.passes(head(1, passed))
+		t := tr.of(p.open())
+		t.Doubted([]int{0})
+		store(tr.of(t), ended(head(1, passed)))
+		tr.of(t)
+	}},
+	"included keys need the check too": {trail{storing, checks, final, checks, touched}, func(p *pair, tr *trail) {
+		t := checking(p, tr)
+		t.Fetched(nil, true)
+		tr.of(t).Extend(coord.Rows{Keys: []coord.Position{{Key: "a"}}}, nil, nil)
+		tr.of(t).Fetched([][]coord.LoggedChange{{change("a", head(1, 0), head(2, 0))}}, true)
+		tr.of(t)
+	}},
 	"a recent expiry is stored, and then checked": {trail{storing, checks, final}, afterCheck(
 		[]coord.LoggedChange{change("k", head(1, passed+1), ended(head(1, passed+1)))}, nil,
 	)},

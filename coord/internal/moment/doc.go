@@ -1,5 +1,5 @@
-// Package moment makes a page, a count or a read of many keys show one moment during its call, as a transaction that
-// only reads would. It needs no old versions, and usually no further round trip.
+// Package moment makes a merged page show one moment during its call, as a transaction that only reads would. It needs
+// no old versions, and usually no further round trip. query/merged.go says which pages cannot be readings.
 //
 // A page's range is the rows from its cursor to its end: names, or the entries of an index. A round asks the nodes
 // once. The first round is the page's own scan, which may take several requests.

@@ -113,52 +113,62 @@ func TestPlantedBugs(t *testing.T) {
 	plant(listingsAvoidIncompleteIndex, mutant.IncompleteIndexAnswers)
 	plant(isolatedCoordinatorStepsDown, mutant.IsolationIgnored)
 
-	// The rounds of a page would make up for some bugs. A search for a unique value has none either.
+	// The rounds of a merged page would make up for some bugs. A search for a unique value has none either.
 	unchecked := func(s scenario) scenario {
-		return scenario{s.config, func(c *cluster.Cluster) {
+		return scenario{s.merged().config, func(c *cluster.Cluster) {
 			mutant.WithoutRounds.Store(true)
 			defer mutant.WithoutRounds.Store(false)
 			s.script(c)
 		}}
 	}
-	plant(entriesFollowWrites, mutant.KeepsOldTerm, mutant.RoundSkipsIndex)
-	plant(entriesExpireWithTheirValues, mutant.KeepsOldHead, mutant.KeepsOldExpiry, mutant.ListsExpiredEntry)
-	plant(lockedKeysAreInTheirNewPlaces, mutant.LockIsNotOpaque, mutant.AbsentIsNotOpaque, mutant.OnlyFilters,
-		mutant.PlacesBeyondPage)
-	plant(opaqueOnOneNodeIsEnough, mutant.DigestLacksOpaque)
+	plant(entriesFollowWrites.merged(), mutant.KeepsOldTerm, mutant.RoundSkipsIndex)
+	plant(entriesExpireWithTheirValues.merged(), mutant.KeepsOldHead, mutant.KeepsOldExpiry, mutant.ListsExpiredEntry)
+	plant(lockedKeysAreInTheirNewPlaces.merged(), mutant.LockIsNotOpaque, mutant.AbsentIsNotOpaque,
+		mutant.OnlyFilters, mutant.PlacesBeyondPage)
+	plant(opaqueOnOneNodeIsEnough.merged(), mutant.DigestLacksOpaque)
 	plant(unchecked(opaqueOnOneNodeIsEnough), mutant.SkipsOpaque)
-	plant(crowdedKeyIsFoundOnce, mutant.SkipsCrowded, mutant.PlacesBeforePage)
+	plant(crowdedKeyIsFoundOnce.merged(), mutant.SkipsCrowded, mutant.PlacesBeforePage)
 	plant(unchecked(opaqueKeysShareTheInstant), mutant.OpaqueEarlier, mutant.OpaqueLater)
 	plant(unchecked(continuedPageKeepsOpaque), mutant.ContinuationLosesOpaque)
 	plant(unchecked(valueBelongsToItsEntry), mutant.LaterValue)
-	plant(queryNeedsThreeOfFive, mutant.ScanNeedsTooFew, mutant.SkipsMinority)
-	plant(staleEntriesEndNoQuery, mutant.StretchOfLongestPage, mutant.ShortPageEnds)
+	plant(queryNeedsThreeOfFive.merged(), mutant.ScanNeedsTooFew, mutant.SkipsMinority)
+	plant(staleEntriesEndNoQuery.merged(), mutant.StretchOfLongestPage, mutant.ShortPageEnds)
 	plant(unchecked(staleEntriesEndNoQuery), mutant.KeepsPlace)
-	plant(cursorFollowsTheLastResult, mutant.CursorPastCut)
-	plant(resultOfFailedPutLasts, mutant.TrustsLoneEntry)
-	plant(resultOfUndecidedRoundLasts, mutant.TrustsEntryOfRound)
-	plant(queryNeedsBothRings, mutant.ScanTrustsOldReplicas, mutant.TrustsEntryOfOldReplicas)
+	plant(cursorFollowsTheLastResult.merged(), mutant.CursorPastCut)
+	plant(resultOfFailedPutLasts.merged(), mutant.TrustsLoneEntry)
+	plant(resultOfUndecidedRoundLasts.merged(), mutant.TrustsEntryOfRound)
+	plant(queryNeedsBothRings.merged(), mutant.ScanTrustsOldReplicas, mutant.TrustsEntryOfOldReplicas)
 	plant(unchecked(queryNeedsBothRings), mutant.SkipsByNewRing)
-	plant(lostDiskHidesNoKey, mutant.ReplacementVotes)
+	plant(lostDiskHidesNoKey.merged(), mutant.ReplacementVotes)
 	plant(unchecked(lostDiskHidesNoKey), mutant.SkipsByLostDisk)
 	plant(buildFollowsWrites, mutant.IdleWhileBuilding, mutant.BuildsFromOldRead)
 	plant(unbuiltIndexServesNoPart, mutant.ServesWhileBuilding)
 	plant(unknownIndexIsNotEmpty, mutant.UnknownIndexIsEmpty)
 	plant(loadedTenantShowsUniqueIndex, mutant.LoadVouchesForAll)
 
-	plant(keysLeaveInOrder, mutant.LogsNoRemoval)
-	plant(keysEnterInOrder, mutant.IdenticalIsEnough, mutant.ChecksOneNode)
-	plant(restartIsAChange, mutant.QuietAtStart, mutant.CheckSpansRestart)
-	plant(thirdReplicaIsAsked, mutant.KeepsSparing)
-	plant(keysDodgeTheirReads, mutant.CameAndWent)
-	plant(unvouchedKeyIsReadAgain, mutant.ReadsOnce)
-	plant(lockedKeysAreInTheirNewPlaces, mutant.PageIgnoresLocks)
-	plant(lockComesAfterTheScan, mutant.AwaitsOnlyAtFirst)
-	plant(putReplacesAwaitedLock, mutant.PutEndsLock)
+	plant(keysLeaveInOrder.merged(), mutant.LogsNoRemoval)
+	plant(keysEnterInOrder.merged(), mutant.IdenticalIsEnough, mutant.ChecksOneNode)
+	plant(restartIsAChange.merged(), mutant.QuietAtStart, mutant.CheckSpansRestart)
+	plant(thirdReplicaIsAsked.merged(), mutant.KeepsSparing)
+	plant(keysDodgeTheirReads.merged(), mutant.CameAndWent)
+	plant(unvouchedKeyIsReadAgain.merged(), mutant.ReadsOnce)
+	plant(lockedKeysAreInTheirNewPlaces.merged(), mutant.PageIgnoresLocks)
+	plant(lockComesAfterTheScan.merged(), mutant.AwaitsOnlyAtFirst)
+	plant(putReplacesAwaitedLock.merged(), mutant.PutEndsLock)
+
+	plant(passedWrite, mutant.PassedWriteUnlogged)
+	plant(removalOnOneReplica, mutant.NoDigest)
+	plant(fiveReplicasVouch, mutant.OneVoucher)
+	plant(extensionOnTheThirdReplica, mutant.DoubtsNothing)
+	plant(includeSharesTheMoment, mutant.IncludedUnchecked)
 }
 
 // TestPlantedBugsUnderRandomFaults shows that the random faults find bugs without being directed at them.
 func TestPlantedBugsUnderRandomFaults(t *testing.T) {
+	merging := func(run *randomRun) {
+		withPartitions(run)
+		run.BeforeUpgrade = true
+	}
 	for _, tc := range []struct {
 		bug      mutant.Bug
 		adjust   func(*randomRun)
@@ -167,7 +177,7 @@ func TestPlantedBugsUnderRandomFaults(t *testing.T) {
 	}{
 		{mutant.ScanTrustsOldReplicas, withPartitions, cluster.Inserts(3), "missed the key"},
 		{mutant.RoundOutlastsExpiry, mostlyTogether, cluster.Seats(), "its cart, and released by a transaction"},
-		{mutant.LockIsNotOpaque, withPartitions, cluster.Queries(), "must appear exactly once"},
+		{mutant.LockIsNotOpaque, merging, cluster.Queries(), "must appear exactly once"},
 		{mutant.IgnoresGuard, mostlyTogether, cluster.UniqueValues(), "two keys share a name"},
 	} {
 		test := mutant.Test{Symptom: tc.symptom, Run: func(t *testing.T, seed uint64) error {

@@ -1,6 +1,7 @@
 package reporting
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,8 +11,10 @@ import (
 )
 
 const (
-	// maxDigests limits the digests of a keyspace, because each change passes them all.
-	maxDigests = 16
+	// maxNarrow limits the narrow digests of a keyspace, because each change passes them all.
+	maxNarrow = 16
+	// A narrow digest gives way only after its readers have had some time. Otherwise many could keep all from ending.
+	minNarrowLifetime = time.Second
 	// An unused digest is dropped after some time. A narrow one is needed only until the replicas are repaired.
 	wholeLifetime, narrowLifetime = 10 * time.Minute, time.Minute
 )
@@ -40,7 +43,7 @@ type Digest struct {
 
 	// The lock of the Log guards these fields.
 	sums             []uint64
-	used             time.Duration
+	used, countedAt  time.Duration
 	counted, dropped bool
 	unpaid           int // unpaid is the number of names that the count has visited, until a report has told it.
 }
@@ -86,16 +89,32 @@ func (l *Log) Digest(name string, s Scope) *Digest {
 	return nil
 }
 
+// MakeRoom reports whether a keyspace may have another narrow digest, and drops one if that is needed.
+func (l *Log) MakeRoom(name string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	k := l.of(name)
+	narrow := slices.DeleteFunc(slices.Clone(k.digests), func(d *Digest) bool { return !d.narrow() })
+	if len(narrow) < maxNarrow {
+		return true
+	}
+
+	longAgo := time.Since(l.started) - minNarrowLifetime
+	spent := slices.DeleteFunc(narrow, func(d *Digest) bool { return !d.counted || d.countedAt > longAgo })
+	if len(spent) == 0 {
+		return false
+	}
+	least := slices.MinFunc(spent, func(a, b *Digest) int { return cmp.Compare(a.used, b.used) })
+	k.dropDigests(func(d *Digest) bool { return d == least })
+	return true
+}
+
 // Follow begins a digest between two commits. The caller must count the versions of that instant, and then call
 // Complete or Abandon.
 func (l *Log) Follow(name string, s Scope) *Digest {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.of(name)
-	if len(k.digests) == maxDigests {
-		least := slices.MinFunc(k.digests, func(a, b *Digest) int { return int(a.used - b.used) })
-		k.dropDigests(func(d *Digest) bool { return d == least })
-	}
 	d := &Digest{Scope: s, Done: make(chan struct{}), sums: NewSums(s.Division), used: time.Since(l.started)}
 	k.digests = append(k.digests, d)
 	return d
@@ -122,6 +141,7 @@ func (l *Log) Complete(d *Digest, sums []uint64, visited int) {
 		d.sums[i] ^= sum
 	}
 	d.counted = true
+	d.countedAt = time.Since(l.started)
 	d.unpaid = visited
 	close(d.Done)
 }

@@ -10,8 +10,9 @@ import (
 )
 
 const (
-	// maxChangeBytes and maxLockBytes limit a report, which must fit into a message beside the result of a walk.
+	// maxChangeBytes and maxLockBytes limit a report, which must fit into a message.
 	maxChangeBytes, maxLockBytes = 4 << 20, 3 << 20
+	shortBytes                   = 1 << 20
 	// These are about the sizes in a message, without the names.
 	loggedChangeBytes, lockedVersionBytes = 96, 40
 )
@@ -58,6 +59,19 @@ func (l *Log) Read(req *coord.ReportRequest, d *Digest) *Instant {
 		s.listLocks(k)
 	}
 	return s
+}
+
+// IsLong reports whether a report leaves too little room in its message for the result of a walk.
+func IsLong(r *coord.Report) bool {
+	bytes := 0
+	for i := range r.Changes {
+		c := &r.Changes[i]
+		bytes += loggedChangeBytes + len(c.Key) + len(c.Before.Entry) + len(c.After.Entry)
+	}
+	for i := range r.Locks {
+		bytes += lockedVersionBytes + len(r.Locks[i].Key)
+	}
+	return bytes > shortBytes
 }
 
 func (s *Instant) listLocks(k *keyspace) {

@@ -531,3 +531,21 @@ const (
 	RepeatsTime        Bug = "a run gets an earlier run's time although its keys have changed"
 	LoadVouchesForAll  Bug = "the load of a tenant permits writes without a look for unique indexes"
 )
+
+// Readings.
+const (
+	PassedWriteUnlogged Bug = "a node does not log a write that it acknowledges without storing it"
+	DoubtsNothing       Bug = "a node vouches for an expiry while an update may extend the value"
+	OneVoucher          Bug = "a reading asks two of five replicas"
+	NoDigest            Bug = "a reading ignores digests that differ"
+	NoDifference        Bug = "a fringe lacks the changes that only some replicas had before the moment"
+	NoWindow            Bug = "a fringe lacks the changes since the moment"
+	ReadingIgnoresLocks Bug = "a reading ignores the locks in its snapshots"
+	FringeHasNoLocks    Bug = "a reading ignores the locks and the stored expiries in its fringe"
+	TrustsShortTail     Bug = "a reading trusts a tail that does not reach back to its moment"
+	ExpiryUnchecked     Bug = "a reading makes no check after it has stored a recent expiry"
+	IncludedUnchecked   Bug = "a reading ignores the changes of included keys"
+	LiveBesideEnded     Bug = "a reading shows a value as live beside a later one that is stored as expired"
+	RangeLacksLastRow   Bug = "the range of a page ends before its last row"
+	AnyUnlockIsHarmless Bug = "a reading overlooks what the transaction of an awaited lock has changed"
+)
