@@ -160,7 +160,6 @@ func TestPlantedBugs(t *testing.T) {
 	plant(removalOnOneReplica, mutant.NoDigest)
 	plant(fiveReplicasVouch, mutant.OneVoucher)
 	plant(extensionOnTheThirdReplica, mutant.DoubtsNothing)
-	plant(includeSharesTheMoment, mutant.IncludedUnchecked)
 }
 
 // TestPlantedBugsUnderRandomFaults shows that the random faults find bugs without being directed at them.

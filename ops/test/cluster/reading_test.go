@@ -244,7 +244,7 @@ var extensionOnTheThirdReplica = indexed(cluster.Config{}, "rank", func(c *clust
 		callDirectly(c, c.Node(id), coord.CallPrepare, at, extended)
 	}
 	storeOn(c, "k", extended, "n3")
-	time.Sleep(2*time.Second + c.Engine().Cluster.Clock.Lag())
+	time.Sleep(10 * time.Second) // All clocks pass the expiry, also that of a node which is not heard.
 	expectAgreement(c, []string{"n1", "n2"}, []string{"n2", "n3"})
 })
 
