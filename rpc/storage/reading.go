@@ -32,7 +32,8 @@ func readReportRequest(m *pb.ReportRequest) coord.ReportRequest {
 		Ranges: convert.Each(m.Ranges, readRows), Reverse: m.Reverse, Tail: time.Duration(m.Tail), Narrow: m.Narrow,
 		NarrowTo: string(m.NarrowTo),
 		Since:    coord.LogPosition{Incarnation: m.SinceIncarnation, Changes: m.SinceChanges},
-		Claim:    coord.Claim{Transaction: coord.Since(m.Claim), For: time.Duration(m.ClaimFor)}, Walk: readWalk(m.Walk),
+		Claim:    coord.Claim{Transaction: coord.Since(m.Claim), For: time.Duration(m.ClaimFor)},
+		Walk:     readWalk(m.Walk),
 	}
 }
 
