@@ -167,6 +167,15 @@ func (g *Reading) dropConfirmed(p Page) {
 	g.justRead = nil
 }
 
+// noteUnlock has the page read a key of an index whose lock has ended before it was awaited. Until then, the node has
+// shown only the lock of a crowded key.
+func (g *Reading) noteUnlock(node *cluster.Peer, report *coord.RowReport) {
+	_, wasLocked := g.locks[lock{report.Key, node}]
+	if wasLocked && report.LockedAt == 0 && report.HasRow && g.doubts[report.Key] == nil && !g.Has(report.Key) {
+		g.doubtOf(report.Key).touched = []*cluster.Peer{node}
+	}
+}
+
 // noteReport applies what a node's check says about a key.
 func (g *Reading) noteReport(node *cluster.Peer, report *coord.RowReport) {
 	key := report.Key

@@ -327,9 +327,14 @@ func (g *Reading) check(ctx context.Context, p Page) error {
 		g.since[i] = responses[i].At
 		g.rest = max(g.rest, responses[i].Rest)
 		for j := range responses[i].Changes {
-			if report := &responses[i].Changes[j]; !p.Ignores(report.Key) {
-				g.noteReport(node, report)
+			report := &responses[i].Changes[j]
+			if p.Ignores(report.Key) {
+				continue
 			}
+			if req.Index != 0 {
+				g.noteUnlock(node, report)
+			}
+			g.noteReport(node, report)
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/pairdb/coordinator/coord"
+	"github.com/pairdb/coordinator/coord/term"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 )
 
@@ -196,6 +197,28 @@ var lockComesAfterTheScan = onTwoNodes(func(c *cluster.Cluster, x, y lone) {
 })
 
 func TestQuery_LockAfterTheScanIsAwaited(t *testing.T) { lockComesAfterTheScan.runBothWays(t) }
+
+// The index shows only the lock of the crowded key. That ends without a change, before the page waits for it.
+func TestQuery_CrowdedKeyOutlastsItsLock(t *testing.T) {
+	indexed(oneReplica, "tags[]", func(c *cluster.Cluster) {
+		crowded := withTags(term.MaxElements + 1)
+		c.Put("k", crowded)
+		n := c.Node("n1")
+		setLock := func(lock *coord.Lock) {
+			v := coord.Version{Head: n.Head("k"), Value: []byte(crowded)}
+			v.History = v.Repeated()
+			v.Timestamp++
+			v.Lock = lock
+			storeOn(c, "k", v, n.ID)
+		}
+		lock := first(func() {
+			setLock(&coord.Lock{ID: coord.TransactionID{1}, Record: "elsewhere/0", Since: coord.NewSince(time.Now())})
+			storeOn(c, "other", foreignVersion(time.Now(), 0, withTags(1)), n.ID)
+		})
+		n.Intercept(hooked{Replica: n.Store(), page: lock, check: first(func() { setLock(nil) })})
+		expectFound(c, byTag(10), "k", "other")
+	}).runBothWays(t)
+}
 
 // x has entered the range under a lock. While the page waits for that, y does so too, and x is then taken out.
 func replacingAwaitedLock(takeOut func(c *cluster.Cluster, x lone)) scenario {

@@ -107,6 +107,17 @@ func TestRedisRefusesToReadTooManyKeys(t *testing.T) {
 	})
 }
 
+func TestRedisFailsALargeReadIfOneKeyIsRefused(t *testing.T) {
+	withRedis(t, settings{}, func(_ *site, c *redisClient) {
+		keys := append(numbered("k", 2*coord.MaxTransactionKeys), strings.Repeat("k", 1<<16))
+		for _, command := range []string{"EXISTS", "MGET"} {
+			if reply := fmt.Sprint(c.do(append([]string{command}, keys...)...)); !strings.HasPrefix(reply, "ERR") {
+				t.Errorf("%s replies %.40s, want an error", command, reply)
+			}
+		}
+	})
+}
+
 func TestBatchReadRefusesMoreResultsThanFitItsResponse(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		c := connectGRPC(s, "").(*grpcClient)
