@@ -52,6 +52,16 @@ func TestRandomFaultsWithUniqueValues(t *testing.T) {
 	}, cluster.UniqueValues())
 }
 
+// TestRandomFaultsWithQueries has one workload for the same reasons.
+func TestRandomFaultsWithQueries(t *testing.T) {
+	eachRun(t, func(run *randomRun) {
+		if run.Seed%2 == 0 {
+			withPartitions(run)
+		}
+		run.lateAttempts = false // The workload has no stamps.
+	}, cluster.Queries())
+}
+
 // TestRandomFaultsWithMoments has one workload for the same reasons. Every other run has several sets of replicas.
 func TestRandomFaultsWithMoments(t *testing.T) {
 	eachRun(t, func(run *randomRun) {
