@@ -46,8 +46,10 @@ type undoWorkload struct {
 	// These fields belong to the operator.
 	pending *undo.Options // pending is the undo that may have left the tenant closed.
 	large   bool          // large makes the undo seem too large for a transaction, which is cheaper than many keys.
-	// closedInDoubt is set once closing has failed. A node may have the record, and bring it back at any later time.
-	closedInDoubt bool
+	repeats bool          // repeats is set once a run of the pending undo has failed.
+	// mayStayClosed is set once closing has failed, because a node may have the record, and bring it back at any later
+	// time. It is also set if conflicts have stopped the repetition of an undo, which then leaves that to its operator.
+	mayStayClosed bool
 }
 
 func undosBesideClients(c *cluster.Cluster) (check func()) {
@@ -74,7 +76,7 @@ func undosBesideClients(c *cluster.Cluster) (check func()) {
 		if w.pending != nil {
 			c.Eventually("the undo is finished", w.undo)
 		}
-		if w.closedInDoubt {
+		if w.mayStayClosed {
 			c.Eventually("the operator opens the tenant", w.open)
 		}
 		c.Eventually("the tenant is open", w.audit)
@@ -170,10 +172,14 @@ func (w *undoWorkload) undo() error {
 		if w.large {
 			conn.CoordinatorServiceClient = keyByKey{conn.CoordinatorServiceClient, w}
 		}
-		_, err := undo.Run(ctx, conn, []string{w.store.Path("")}, *w.pending, w)
+		report, err := undo.Run(ctx, conn, []string{w.store.Path("")}, *w.pending, w)
+		if err == nil && w.repeats && !report.Tenants[0].Applied {
+			w.mayStayClosed = true
+		}
 		return err
 	})
-	if err == nil || !w.large {
+	w.repeats = err != nil && w.large
+	if !w.repeats {
 		w.pending = nil
 	}
 	return err
@@ -215,7 +221,7 @@ func (k keyByKey) SetTenant(
 ) (*pb.SetTenantResponse, error) {
 	response, err := k.CoordinatorServiceClient.SetTenant(ctx, req)
 	if err != nil && req.GetClosed() {
-		k.workload.closedInDoubt = true
+		k.workload.mayStayClosed = true
 	}
 	return response, err
 }
