@@ -21,10 +21,10 @@ import (
 // manyAtOnce is how many operations of PutMany or DeleteMany are in flight.
 const manyAtOnce = 256
 
-// GetMany reads keys as they were at one moment. It refuses more than 100,000, or 10 MiB of names. Beyond 32 MiB, it
-// reads them in several such parts, and also if it waits many seconds for the tenant's rates. At another level than
-// Quorum, each key is read on its own. The result does not contain absent keys. If some reads fail, the error is a
-// *ManyError, and the result contains the values that were read.
+// GetMany reads keys as they were at one moment. It fails with ErrInvalidRequest beyond 100,000 keys, 10 MiB of names,
+// 32 MiB of names and values, or what the tenant's rates permit in one request. At another level than Quorum, each key
+// is read on its own, and only the first two limits apply. The result does not contain absent keys. If some reads
+// fail, the error is a *ManyError, and the result contains the values that were read.
 func (c *Client) GetMany(ctx context.Context, keys []string) (map[string][]byte, error) {
 	read := &batchRead{values: make(map[string][]byte, len(keys)), failed: map[string]error{}}
 	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
@@ -82,13 +82,14 @@ func (b *batchRead) next(ctx context.Context, c *Client) *Error {
 	return c.do(ctx, call)
 }
 
-// send leaves the keys pending that have failed for the moment. It fails if that is so for all.
+// send leaves the keys pending that have failed for the moment. It fails if that is so for all. A whole read at
+// quorum has no such keys, because the coordinator fails the request instead.
 func (b *batchRead) send(
 	ctx context.Context, stub coordinatorpb.CoordinatorServiceClient, c *call, options []grpc.CallOption,
 ) error {
 	n := len(b.pending)
 	response, err := stub.BatchRead(ctx, &coordinatorpb.BatchReadRequest{
-		TenantId: c.tenant, Keys: b.pending, Consistency: string(c.level), MaxResponseBytes: maxMessage,
+		TenantId: c.tenant, Keys: b.pending, Consistency: string(c.level), MaxResponseBytes: maxMessage, Whole: true,
 	}, options...)
 	if err != nil {
 		return err

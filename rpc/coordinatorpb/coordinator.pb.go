@@ -3645,8 +3645,10 @@ type BatchReadRequest struct {
 	Consistency      string                 `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	Keys             []string               `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`                                                    // 1 to 100000; at quorum, those of one response show one moment
 	MaxResponseBytes int32                  `protobuf:"varint,4,opt,name=max_response_bytes,json=maxResponseBytes,proto3" json:"max_response_bytes,omitempty"` // how large the response may be, if more than 4 MiB
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// At quorum, fail the whole request instead of leaving keys to another one, which would show another moment.
+	Whole         bool `protobuf:"varint,5,opt,name=whole,proto3" json:"whole,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BatchReadRequest) Reset() {
@@ -3705,6 +3707,13 @@ func (x *BatchReadRequest) GetMaxResponseBytes() int32 {
 		return x.MaxResponseBytes
 	}
 	return 0
+}
+
+func (x *BatchReadRequest) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
 }
 
 type BatchReadResponse struct {
@@ -13865,12 +13874,13 @@ const file_coordinatorpb_coordinator_proto_rawDesc = "" +
 	"\aresults\x18\x01 \x03(\v2'.pairdb.coordinator.v1.BatchWriteResultR\aresults\"\x9c\x01\n" +
 	"\x10BatchWriteResult\x12>\n" +
 	"\x06status\x18\x01 \x01(\v2&.pairdb.coordinator.v1.OperationStatusR\x06status\x12H\n" +
-	"\bresponse\x18\x02 \x01(\v2,.pairdb.coordinator.v1.WriteKeyValueResponseR\bresponse\"\x93\x01\n" +
+	"\bresponse\x18\x02 \x01(\v2,.pairdb.coordinator.v1.WriteKeyValueResponseR\bresponse\"\xa9\x01\n" +
 	"\x10BatchReadRequest\x12\x1b\n" +
 	"\ttenant_id\x18\x01 \x01(\tR\btenantId\x12 \n" +
 	"\vconsistency\x18\x02 \x01(\tR\vconsistency\x12\x12\n" +
 	"\x04keys\x18\x03 \x03(\tR\x04keys\x12,\n" +
-	"\x12max_response_bytes\x18\x04 \x01(\x05R\x10maxResponseBytes\"U\n" +
+	"\x12max_response_bytes\x18\x04 \x01(\x05R\x10maxResponseBytes\x12\x14\n" +
+	"\x05whole\x18\x05 \x01(\bR\x05whole\"U\n" +
 	"\x11BatchReadResponse\x12@\n" +
 	"\aresults\x18\x01 \x03(\v2&.pairdb.coordinator.v1.BatchReadResultR\aresults\"\x9a\x01\n" +
 	"\x0fBatchReadResult\x12>\n" +

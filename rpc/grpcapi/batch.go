@@ -2,6 +2,7 @@ package grpcapi
 
 import (
 	"context"
+	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
 
@@ -50,11 +51,15 @@ func (s *service) BatchRead(
 	ctx context.Context, req *coordinatorpb.BatchReadRequest,
 ) (*coordinatorpb.BatchReadResponse, error) {
 	limit := responseLimit(req.MaxResponseBytes)
+	whole := batch.IsWhole(s.gate, req)
+	if whole {
+		// The versions of many keys take megabytes, which must not lower the limit for the values.
+		limit = max(limit, min(int(req.MaxResponseBytes), 2*batch.MaxReadBytes))
+	}
 	full := &coordinatorpb.BatchReadResult{Status: operationStatus(entry.Explain(batch.ErrFull, ""))}
 	room := limit - len(req.Keys)*sizeInBatch(full)
 	if room < 0 {
-		return nil, check.Invalid("the results of %d keys do not fit into a response of %d bytes; "+
-			"read fewer keys, or set max_response_bytes, and raise the client's limit", len(req.Keys), limit)
+		return nil, tooManyResults(len(req.Keys), limit)
 	}
 
 	operations, err := batch.Read(ctx, s.gate, req, limit, limit-responseOverhead, errBatchedValue)
@@ -79,7 +84,15 @@ func (s *service) BatchRead(
 		}
 		o.Release()
 	}
+	if whole && slices.Contains(resp.Results, full) {
+		return nil, tooManyResults(len(req.Keys), limit)
+	}
 	return resp, nil
+}
+
+func tooManyResults(keys, limit int) error {
+	return check.Invalid("the results of %d keys do not fit into a response of %d bytes; "+
+		"read fewer keys, or set max_response_bytes, and raise the client's limit", keys, limit)
 }
 
 // sizeInBatch returns how many bytes a result takes in the encoded response.

@@ -17,6 +17,7 @@ import (
 type batchRead struct {
 	Keys        []string `json:"keys" nullable:"false" minItems:"1" maxItems:"100000"`
 	Consistency string   `json:"consistency,omitempty" doc:"one, quorum or all"`
+	Whole       bool     `json:"whole,omitempty" doc:"at quorum, fail instead of leaving keys to another request, which would show another moment"`
 }
 
 type batchWrite struct {
@@ -86,6 +87,7 @@ func (s *service) readBatch(ctx context.Context, in *MessageInput, out *batchOut
 		{Error: rejection(entry.Explain(batch.ErrFull, ""), in.RequestID)},
 	}, len(req.Keys))
 	room := batch.MaxReadBytes
+	complete := true
 	for i := range operations {
 		o := &operations[i]
 		if found := &o.Read; o.Failure != nil {
@@ -96,8 +98,13 @@ func (s *service) readBatch(ctx context.Context, in *MessageInput, out *batchOut
 				nil, notNull(found.Value), found.Change.String(), new(entry.Milliseconds(found.Expires)),
 				found.UpdatedAt.UnixMilli(), entry.TypeName(found.Type),
 			}
+		} else {
+			complete = false
 		}
 		o.Release()
+	}
+	if !complete && batch.IsWhole(s.gate, req) {
+		return entry.ErrTooMuchTogether // A key can be named twice, and a collection is larger as JSON.
 	}
 	return nil
 }

@@ -57,7 +57,7 @@ const maxMargin = 500 * time.Millisecond
 // maxWidth is how many operations of one request are in flight at most.
 const maxWidth = 1024
 
-// ErrTooLong rejects a request with more operations than the tenant's rate permits in time. ErrTooLong wraps ErrRate.
+// ErrTooLong rejects a request with more work than the tenant's rates permit in time. ErrTooLong wraps ErrRate.
 var ErrTooLong = fmt.Errorf("%w", ErrRate)
 
 // Admit accepts all operations of a request, or fails with a *Rejection. Admit requires that Enter would accept one

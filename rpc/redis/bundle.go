@@ -165,7 +165,9 @@ func (e *executor) runAtomically(j *job) bool {
 
 	b := &bundle{}
 	b.add(j)
-	b.Superseded = func(err error) bool { return j.Divisible && errors.Is(err, coord.ErrTransactionLimit) }
+	// Key by key, a read would show several moments, and the level quorum promises one.
+	divisible := j.Divisible && (j.writes || e.gate.DefaultLevel() != coord.Quorum)
+	b.Superseded = func(err error) bool { return divisible && errors.Is(err, coord.ErrTransactionLimit) }
 	if len(j.Steps) > coord.MaxTransactionKeys {
 		return e.runBundle(b, nil) // The command must not wait for the tenant's rate, only to be refused.
 	}

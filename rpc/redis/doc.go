@@ -14,7 +14,7 @@
 //
 // A MULTI block, a script, or a command with several keys runs as one atomic operation on a single key, or else as
 // a transaction. WATCH, and a command.Task that is Divisible and too large for a transaction, is an entry.Group,
-// which is validated and admitted as a whole, but runs key by key. If it only reads, its keys still show one moment.
+// which is validated and admitted as a whole, but runs key by key. At quorum, such a read shows one moment or fails.
 //
 // The command "go test ./rpc/redis ./ops/test/protocols/parity" tests this package.
 package redis

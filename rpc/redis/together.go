@@ -7,8 +7,8 @@ import (
 	"github.com/pairdb/coordinator/rpc/redis/internal/command"
 )
 
-// readTogether runs a command that reads more keys than a transaction may have, at one moment. If the result is false,
-// the command must run key by key.
+// readTogether runs a command that reads more keys than a transaction may have, at one moment. The result is false
+// for any other command, and at a level that promises no moment.
 func (e *executor) readTogether(j *job) (ran bool) {
 	if !j.Divisible || j.writes || len(j.Steps) <= coord.MaxTransactionKeys {
 		return false
@@ -21,7 +21,7 @@ func (e *executor) readTogether(j *job) (ran bool) {
 	for i, s := range j.Steps {
 		reads[i] = e.request(s.Key, s.Op.(command.KeyOp))
 	}
-	if !e.gate.ReadsTogether(reads) {
+	if !e.gate.ReadsTogether(reads[0].Consistency, len(reads)) {
 		return false
 	}
 
@@ -34,15 +34,12 @@ func (e *executor) readTogether(j *job) (ran bool) {
 	}
 	group.Release()
 
-	together, err := e.gate.ReadTogether(e.ctx, reads, coord.MaxWholeBytes)
+	together, err := e.gate.ReadWhole(e.ctx, reads)
 	if err != nil {
 		e.refuse(j, err, true)
 		return true
 	}
 	defer together.End()
-	if !together.Complete() {
-		return false
-	}
 	j.together = together
 	e.runSteps(j)
 	j.together = nil

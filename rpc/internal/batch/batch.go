@@ -6,6 +6,8 @@ package batch
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -60,6 +62,7 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 		}
 	}
 	b := newBatch(ctx, gate, requests, false)
+	b.admit(ctx)
 	for i := b.started; i < len(requests); i++ {
 		if err := b.makeRoom(ctx, len(requests)); err != nil {
 			return nil, err
@@ -79,6 +82,7 @@ func Write(ctx context.Context, gate *entry.Gate, req *coordinatorpb.BatchWriteR
 
 // Read is like Write, but starts no further read once the values have enough bytes,
 // so some keys may get no operation, or fail with ErrFull. At quorum, the keys that it reads show one moment.
+// A request that IsWhole gets an operation for each key, and none of them is worth repeating alone.
 // A value of more than maxValue bytes fails with tooLarge, unless maxValue is 0.
 // The caller must release each operation.
 func Read(
@@ -92,7 +96,11 @@ func Read(
 		requests[i] = entry.KeyRequest{Tenant: req.TenantId, Key: key, Consistency: req.Consistency}
 	}
 	b := newBatch(ctx, gate, requests, true)
-	if !b.rejected && gate.ReadsTogether(requests) {
+	if IsWhole(gate, req) {
+		return b.readWhole(ctx, maxValue, tooLarge)
+	}
+	b.admit(ctx)
+	if !b.rejected && gate.ReadsTogether(req.Consistency, len(requests)) {
 		return b.readTogether(ctx, enough, maxValue, tooLarge)
 	}
 	for i := b.started; i < len(requests); i++ {
@@ -111,6 +119,64 @@ func Read(
 	}
 	return b.operations[:b.started], nil
 }
+
+// IsWhole reports whether a request must fail rather than leave keys to another one, which would show another moment.
+func IsWhole(gate *entry.Gate, req *coordinatorpb.BatchReadRequest) bool {
+	return req.Whole && gate.ReadsTogether(req.Consistency, len(req.Keys))
+}
+
+// readWhole is Read for a request that IsWhole.
+func (b *batch) readWhole(ctx context.Context, maxValue int, tooLarge error) ([]Operation, error) {
+	if err := b.payWhole(ctx); err != nil {
+		return nil, err
+	}
+	together, err := b.gate.ReadWhole(ctx, b.requests)
+	if errors.Is(err, limit.ErrTooLong) {
+		return nil, hopeless(err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer together.End()
+
+	b.startTogether(ctx, together, len(b.requests), maxValue, tooLarge)
+	if err := b.finish(ctx); err != nil {
+		return nil, err
+	}
+	for i := range b.operations {
+		if o := &b.operations[i]; o.mayPassLater() {
+			err := o.Err
+			b.abandon()
+			return nil, err
+		}
+	}
+	return b.operations, nil
+}
+
+// payWhole waits until the tenant's rate has paid an operation for each key.
+func (b *batch) payWhole(ctx context.Context) error {
+	group := b.newGroup(limit.Whole)
+	if err := group.Admit(ctx); err != nil {
+		// The admission goes by the time that this attempt has left, which may be little after some retries.
+		most := b.gate.Limiter().MostOperations(b.requests[0].Tenant, b.gate.MaxTimeout())
+		if errors.Is(err, limit.ErrTooLong) && len(b.requests) > most {
+			return hopeless(fmt.Errorf("%w; read fewer keys per call", err))
+		}
+		return err
+	}
+	defer group.Release()
+
+	for range b.requests {
+		if _, err := group.Await(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hopeless gives a rejection the reason of an invalid request. Clients would otherwise repeat the read until their
+// timeout, and use up the tenant's rates in vain.
+func hopeless(rejection error) error { return check.Invalid("%v", rejection) }
 
 // readTogether is Read for keys that can show one moment. It reads those for which the tenant's rate pays in time.
 func (b *batch) readTogether(ctx context.Context, enough, maxValue int, tooLarge error) ([]Operation, error) {
@@ -135,18 +201,23 @@ func (b *batch) readTogether(ctx context.Context, enough, maxValue int, tooLarge
 		defer together.End()
 	}
 
-	b.began = time.Now()
-	for i := range paid {
-		o := b.next()
-		o.Together = together
-		o.TooLarge = tooLarge
-		b.gate.StartRead(ctx, &o.Operation, &b.requests[i], maxValue, "", o)
-	}
+	b.startTogether(ctx, together, paid, maxValue, tooLarge)
 	b.rejectRest(err)
 	if err := b.finish(ctx); err != nil {
 		return nil, err
 	}
 	return b.operations, nil
+}
+
+// startTogether starts the operations of the first keys, which have been read already.
+func (b *batch) startTogether(ctx context.Context, together *entry.Together, keys, maxValue int, tooLarge error) {
+	b.began = time.Now()
+	for i := range keys {
+		o := b.next()
+		o.Together = together
+		o.TooLarge = tooLarge
+		b.gate.StartRead(ctx, &o.Operation, &b.requests[i], maxValue, "", o)
+	}
 }
 
 func checkBatch(gate *entry.Gate, tenant, consistency string, items int) error {
@@ -180,23 +251,36 @@ type Operation struct {
 	batch *batch
 }
 
-// newBatch checks the whole batch against the tenant's limits, and admits or rejects all operations.
-// Validation is separate, because each operation has a status.
+// mayPassLater reports whether the operation has failed for another cause than its key, such as a lack of memory.
+func (o *Operation) mayPassLater() bool {
+	ofKey := []entry.Code{entry.NotFound, entry.InvalidArgument, entry.PermissionDenied}
+	return o.Failure != nil && !slices.Contains(ofKey, o.Failure.Code)
+}
+
 func newBatch(ctx context.Context, gate *entry.Gate, requests []entry.KeyRequest, readOnly bool) *batch {
-	b := &batch{
+	return &batch{
 		gate: gate, call: entry.CallOf(ctx), began: time.Now(), requests: requests, readOnly: readOnly,
 		operations: make([]Operation, len(requests)), results: make(chan *Operation, len(requests)),
 	}
-	group := gate.NewGroup(b.call.Caller, requests[0].Tenant, limit.Divisible)
-	for i := range requests {
-		group.Add(&requests[i], readOnly)
+}
+
+func (b *batch) newGroup(pace limit.Pace) *entry.Group {
+	group := b.gate.NewGroup(b.call.Caller, b.requests[0].Tenant, pace)
+	for i := range b.requests {
+		group.Add(&b.requests[i], b.readOnly)
 	}
+	return group
+}
+
+// admit checks the whole batch against the tenant's limits, and admits or rejects all operations.
+// Validation is separate, because each operation has a status.
+func (b *batch) admit(ctx context.Context) {
+	group := b.newGroup(limit.Divisible)
 	if err := group.Admit(ctx); err != nil {
 		b.rejectRest(err)
 	} else {
 		b.group = group
 	}
-	return b
 }
 
 // rejectRest ends the operations that have not started.

@@ -86,8 +86,9 @@ export class PairDBSaver extends lg.BaseCheckpointSaver {
 
   async #tuple({ place, parent, checkpoint, metadata }: Stored): Promise<lg.CheckpointTuple> {
     const versions = checkpoint.channel_versions;
-    const found = await this.db.getMany(Object.entries(versions).map((pair) => at("value", place, ...pair)));
-    const values = await Promise.all([...found.values()].map((item) => this.#load<[string, unknown]>(item)));
+    // The values never change, so they need no common moment, and may exceed the 32 MiB of getMany.
+    const found = await Promise.all(Object.entries(versions).map((pair) => this.db.get(at("value", place, ...pair))));
+    const values = await Promise.all(found.flatMap((item) => (item ? [this.#load<[string, unknown]>(item)] : [])));
     checkpoint.channel_values = Object.fromEntries(values);
     if (checkpoint.v < 4 && parent) {
       // Older formats keep their pending sends among the writes of the parent.

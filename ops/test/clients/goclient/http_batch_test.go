@@ -98,3 +98,9 @@ func TestHTTPBatchReadFillsTheResponse(t *testing.T) {
 		}
 	}
 }
+
+func TestHTTPWholeBatchReadFailsInsteadOfFillingTheResponse(t *testing.T) {
+	s := serveHTTP(t)
+	s.expect(204, "", "PUT"+httpKeys+"k", strings.Repeat("v", coord.MaxValueBytes/10))
+	s.expect(400, "32 MiB", httpBatchRead, `{"whole":true,"keys":[`+strings.Repeat(`"k",`, 59)+`"k"]}`)
+}

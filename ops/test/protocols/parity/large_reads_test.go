@@ -1,6 +1,7 @@
 package parity
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -9,9 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/must"
+	goclient "github.com/pairdb/coordinator/rpc/client"
 	pb "github.com/pairdb/coordinator/rpc/coordinatorpb"
 )
 
@@ -122,6 +126,109 @@ func TestBatchReadRefusesMoreResultsThanFitItsResponse(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, _ *redisClient) {
 		c := connectGRPC(s, "").(*grpcClient)
 		request := &pb.BatchReadRequest{TenantId: cluster.Tenant, Keys: numbered("k", coord.MaxReadKeys)}
+		if _, err := c.stub.BatchRead(c.ctx, request); !strings.Contains(fmt.Sprint(err), "set max_response_bytes") {
+			t.Errorf("got %v, want a refusal that names the field", err)
+		}
+	})
+}
+
+func TestRedisRefusesToReadTooManyBytes(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		large := s.Fill("large", 4, strings.Repeat("v", 9<<20))
+		for _, absent := range [][]string{nil, numbered("absent", coord.MaxTransactionKeys)} {
+			c.expectReply(slices.Concat([]string{"EXISTS"}, absent, large[:3]), "3")
+			for _, command := range []string{"EXISTS", "MGET"} {
+				reply := fmt.Sprint(c.do(slices.Concat([]string{command}, absent, large)...))
+				if !strings.HasPrefix(reply, "ERR invalid request") || !strings.Contains(reply, "32 MiB") {
+					t.Errorf("%s with %d absent keys replies %.100s", command, len(absent), reply)
+				}
+			}
+		}
+	})
+}
+
+func TestRedisReadsManyKeysThatAllExist(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		keys := s.Fill("k", coord.MaxTransactionKeys+1, "v")
+		c.expectReply(append([]string{"EXISTS"}, keys...), strconv.Itoa(len(keys)))
+	})
+}
+
+func TestRedisRefusesALargeReadBeyondTheByteRate(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, c *redisClient) {
+		keys := s.Fill("k", coord.MaxTransactionKeys+1, strings.Repeat("v", 200))
+		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(20_000))})
+		reply := fmt.Sprint(c.do(append([]string{"MGET"}, keys...)...))
+		if !strings.Contains(reply, "RATE_LIMIT_EXCEEDED") || !strings.Contains(reply, "20000 bytes per second; read") {
+			t.Errorf("MGET replies %.200s", reply)
+		}
+	})
+}
+
+// getMany calls GetMany of a new Go client.
+func (s *site) getMany(options goclient.Options, keys []string) (map[string][]byte, error) {
+	options.Tenant = cluster.Tenant
+	c := must.Value(goclient.New([]*grpc.ClientConn{dialGRPC(s)}, options))(s.t)
+	defer c.Close()
+	return c.GetMany(s.Context(), keys)
+}
+
+func (s *site) expectGetManyOnlyAtOne(keys []string, refusal string) {
+	s.t.Helper()
+	values, err := s.getMany(goclient.Options{}, keys)
+	if len(values) > 0 || !errors.Is(err, goclient.ErrInvalidRequest) || !strings.Contains(err.Error(), refusal) {
+		s.t.Errorf("at quorum: %d values, %v", len(values), err)
+	}
+	values, err = s.getMany(goclient.Options{Level: goclient.One, Timeout: time.Minute}, keys)
+	if len(values) != len(keys) || err != nil {
+		s.t.Errorf("at one: %d values, %v", len(values), err)
+	}
+}
+
+func TestGetManyRefusesTooManyBytesForOneMoment(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		s.expectGetManyOnlyAtOne(s.Fill("large", 4, strings.Repeat("v", 9<<20)), "32 MiB")
+	})
+}
+
+func TestGetManyRefusesWhatTheRatesCanNeverPay(t *testing.T) {
+	withCostlyDocuments(t, func(s *site, keys []string) {
+		s.expectGetManyOnlyAtOne(keys, "per second; read fewer keys per call")
+	})
+}
+
+// Other requests take half of the byte rate at first. Meanwhile, transfers change the first key and the last.
+func TestGetManyRepeatsAllKeysAfterTheRatesHeldItBack(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, writer *redisClient) {
+		value := strings.Repeat("v", 10_000)
+		keys := append(s.Fill("m", 80, value), "a", "z")
+		writer.expect("MSET a 0 z 0 -> OK")
+		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(10 * len(value)))})
+		var others sync.WaitGroup
+		defer others.Wait()
+		others.Go(func() {
+			for range 100 {
+				writer.do("GET", keys[0])
+				writer.block([]string{"DECR", "a"}, []string{"INCR", "z"})
+				time.Sleep(150 * time.Millisecond)
+			}
+		})
+
+		began := time.Now()
+		values := must.Value(s.getMany(goclient.Options{Timeout: time.Minute}, keys))(t)
+		a := must.Value(strconv.Atoi(string(values["a"])))(t)
+		z := must.Value(strconv.Atoi(string(values["z"])))(t)
+		if a+z != 0 || a == 0 || len(values) != len(keys) {
+			t.Errorf("after %v, a is %d and z is %d, among %d values", time.Since(began), a, z, len(values))
+		}
+	})
+}
+
+func TestWholeBatchReadFailsIfItsResponseIsTooSmall(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		c := connectGRPC(s, "").(*grpcClient)
+		keys := s.Fill("k", 2, strings.Repeat("v", 3<<20))
+		request := &pb.BatchReadRequest{TenantId: cluster.Tenant, Keys: keys, Whole: true}
 		if _, err := c.stub.BatchRead(c.ctx, request); !strings.Contains(fmt.Sprint(err), "set max_response_bytes") {
 			t.Errorf("got %v, want a refusal that names the field", err)
 		}

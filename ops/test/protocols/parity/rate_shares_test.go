@@ -229,7 +229,11 @@ func TestBulkJobOfSingleOperationsLeavesAShareOfTheRate(t *testing.T) {
 			withRedis(t, settings{}, func(s *site, _ *redisClient) {
 				keys := s.Fill("k", count, "v")
 				s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(20))})
-				c, err := goclient.New([]*grpc.ClientConn{dialGRPC(s)}, goclient.Options{Tenant: cluster.Tenant})
+				options := goclient.Options{Tenant: cluster.Tenant}
+				if name == "GetMany" {
+					options.Level = goclient.All // At quorum, it refuses keys that take longer than one request.
+				}
+				c, err := goclient.New([]*grpc.ClientConn{dialGRPC(s)}, options)
 				if err != nil {
 					t.Fatal(err)
 				}

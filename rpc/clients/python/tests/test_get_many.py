@@ -6,12 +6,28 @@ from contextlib import suppress
 import pytest
 from conftest import Connect, Relay
 
-from pairdb import AsyncClient, AsyncTransaction, Client, InvalidRequest, Transaction
+from pairdb import AsyncClient, AsyncTransaction, Client, InvalidRequest, ManyError, Transaction
 
 
 def test_plain_read_is_one_request(connect: Connect, relay: Relay) -> None:
     assert connect(relay.address).get_many(f"{i:0100}" for i in range(10_001)) == {}
     assert len(relay.take(rb" /v1/tenants/")) == 1
+
+
+def test_plain_read_refuses_too_many_bytes_for_one_moment(connect: Connect, db: Client) -> None:
+    values = dict.fromkeys("abcd", bytes(9 << 20))
+    db.put_many(values)
+    with pytest.raises(ManyError, match="32 MiB") as refused:
+        len(db.get_many(values))
+    assert (refused.value.reason, refused.value.results) == ("INVALID_REQUEST", {})
+    assert len(connect(consistency="all").get_many(values)) == len(values)
+
+
+def test_plain_read_refuses_what_the_rate_can_never_pay(db: Client, tenant: str) -> None:
+    db.set_tenant_limits(tenant, operations_per_second=5)
+    with pytest.raises(ManyError, match="5 per second; read fewer keys") as refused:
+        db.get_many(map(str, range(60)))
+    assert refused.value.reason == "INVALID_REQUEST"
 
 
 def test_one_request_and_own_changes(blocking: Client, relay: Relay, tenant: str) -> None:

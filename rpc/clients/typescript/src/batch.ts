@@ -23,7 +23,10 @@ const ITEM_BYTES = 200;
 /** The reasons after which other keys may still succeed. */
 const OF_ONE_KEY = ["INVALID_REQUEST", "NOT_COMPARABLE", "NOT_UNIQUE", "QUOTA_EXCEEDED", "OUTCOME_UNKNOWN"] as const;
 
-/** Reads keys in one request, because two would read two moments. The timeout limits the time without progress. */
+/**
+ * Reads keys in one whole request, because two would read two moments. Only at another level than quorum can keys be
+ * left for a further request. The timeout limits the time without progress.
+ */
 export async function getMany(transport: Transport, given: Iterable<string>, options: KeyOptions) {
   const keys = [...new Set(Array.from(expect("keys", given, ITERABLE), (key) => expect("the key", key)))];
   const { consistency = transport.consistency } = options;
@@ -42,7 +45,7 @@ export async function getMany(transport: Transport, given: Iterable<string>, opt
       if (again.size === batch.length) throw again.get(batch[0]!)!;
       return [...again.keys()];
     };
-    const body = JSON.stringify({ consistency, keys: batch });
+    const body = JSON.stringify({ consistency, keys: batch, whole: true });
     const request = { method: "POST" as const, path: "batch/read", subject: batch[0], body, read };
     pending = await transport.send(request, { ...options, bulk: true });
   }

@@ -146,8 +146,9 @@ export class Client implements Disposable {
   }
 
   /**
-   * Reads up to 100,000 keys at one moment, and refuses more. Beyond 32 MiB, it reads several such parts, and also if
-   * it waits many seconds for the tenant's rates. The result has no absent keys.
+   * Reads up to 100,000 keys at one moment. It fails with `INVALID_REQUEST` beyond that, 32 MiB, or what the tenant's
+   * rates permit in one request. At another level than quorum, each key is read on its own, and only the first limit
+   * applies. The result has no absent keys.
    */
   async getMany(keys: Iterable<string> & object, options: KeyOptions = {}): Promise<Map<string, Entry>> {
     return getMany(this.#transport, keys, checked("get", options));

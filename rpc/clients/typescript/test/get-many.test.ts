@@ -11,6 +11,21 @@ test("getMany is one request, and is refused with too many keys", async () => {
   await assert.rejects(db.getMany(keys(100_001)), { reason: "INVALID_REQUEST", message: /want at most 100000/ });
 });
 
+test("getMany refuses too many bytes for one moment", async () => {
+  const values = new Map(["a", "b", "c", "d"].map((key) => [key, new Uint8Array(9 << 20)]));
+  await db.putMany(values);
+  await assert.rejects(db.getMany(values.keys()), { reason: "INVALID_REQUEST", message: /32 MiB/ });
+  assert.equal((await db.getMany(values.keys(), { consistency: "all" })).size, values.size);
+});
+
+test("getMany refuses what the tenant's rate can never pay", async () => {
+  await db.createTenant("slow");
+  await db.setTenantLimits("slow", { operationsPerSecond: 5 });
+  const tenant = db.forTenant("slow");
+  const keys = Array.from({ length: 60 }, (_, i) => String(i));
+  await assert.rejects(tenant.getMany(keys), { reason: "INVALID_REQUEST", message: /5 per second; read fewer keys/ });
+});
+
 test("tx.getMany reads in one request, and sees the function's own changes", async () => {
   await db.putMany({ a: "1", b: "2", c: "3", d: "4" });
   const { client, seen } = proxied();

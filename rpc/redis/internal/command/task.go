@@ -17,8 +17,8 @@ type Task struct {
 	Steps []Step
 	// Join combines the replies of the operations in Steps. Join may be nil if there is only one operation.
 	Join func(replies []resp.Reply) resp.Reply
-	// Divisible lets the Steps run key by key if they are too large for a transaction. Caches delete and fetch
-	// any number of keys with one command.
+	// Divisible lets the Steps exceed a transaction, because caches delete and fetch many keys with one command.
+	// Writes then run key by key, and so do reads unless their level is quorum.
 	Divisible bool
 	// Observes is set if the Steps remember the stored state of their keys, and so cannot be a part of a transaction.
 	Observes bool

@@ -24,9 +24,9 @@ _MAX_BYTES = 1_000_000  # nginx refuses a body above 1 MiB by default.
 async def get_many(session: Session, keys: Iterable[str], *, timeout: Duration | None = None) -> dict[str, Entry]:
     """Return the entries of those keys that have a value, as they were at one moment.
 
-    More than 100,000 keys are refused. Beyond 32 MiB, the call reads several such parts, and also if it waits many
-    seconds for the tenant's rates. At another level than quorum, each key is read on its own. Raises ManyError if some
-    keys fail.
+    All keys fail with the reason "INVALID_REQUEST" beyond 100,000 keys, 32 MiB, or what the tenant's rates permit in
+    one request. At another level than quorum, each key is read on its own, and only the first limit applies. Raises
+    ManyError if some keys fail.
     """
     return await _run(session, {key: key for key in keys}, partial(decode_entry, session.codec), session.due(timeout))
 
@@ -129,7 +129,8 @@ async def _run(
     failed: dict[str, PairDBError] = {}
     doubted: set[str] = set()
     sent: dict[str, bytes] = {}
-    path, field = ("batch/write", b"items") if identify else ("batch/read", b"keys")
+    # At quorum, a whole read fails as one request, so no key is repeated alone.
+    path, head = ("batch/write", b'"items"') if identify else ("batch/read", b'"whole":true,"keys"')
     level = to_json(session.consistency or "")
     last_start, fruitless = due - slack(due), 0
     while pending:
@@ -140,7 +141,7 @@ async def _run(
         # Two requests would read two moments.
         batch = next(split(encoded, _MAX_ITEMS, _MAX_BYTES)) if identify else dict(encoded)
         sent |= batch
-        body = b'{"%b":[%b],"consistency":%b}' % (field, b",".join(batch.values()), level)
+        body = b'{%b:[%b],"consistency":%b}' % (head, b",".join(batch.values()), level)
         request = Request("POST", path, body=body, subject=next(iter(batch)), writes=bool(identify))
         request.repeatable = bool(identity) or not identify
         try:
