@@ -141,6 +141,9 @@ func (t *Topology) ID() TopologyID {
 		if len(m.Groups) > 0 {
 			text = fmt.Appendln(text, m.Zones, m.Groups)
 		}
+		if m.Copied {
+			text = fmt.Appendln(text, "copied")
+		}
 	}
 	if t.DrainsPromises() {
 		text = fmt.Appendln(text, "draining")

@@ -92,6 +92,8 @@ type Migration struct {
 	// Joint is the epoch from which operations need both the old and the new replicas,
 	// or 0 before the migration begins.
 	Joint uint64 `json:"joint,omitempty"`
+	// Copied is set in the last joint epoch, which follows the copy. Readings need the new replicas only from then on.
+	Copied bool `json:"copied,omitempty"`
 	// Attempt changes when copying the data must begin again, for example because the metadata store lacked tenants.
 	Attempt   uint64    `json:"attempt,omitempty"`
 	CreatedAt time.Time `json:"created_at"`
@@ -102,6 +104,14 @@ type Migration struct {
 	PausedFor string `json:"paused_for,omitempty"`
 	// Warning tells the operator who has requested the migration about its risks. It is not stored.
 	Warning string `json:"-"`
+}
+
+// LastJoint returns the last epoch of a migration that has begun, and has never had to begin again.
+func (m *Migration) LastJoint() uint64 {
+	if m.Copied {
+		return m.Joint + 1
+	}
+	return m.Joint
 }
 
 // MigrationProgress says how far a migration has copied the data.

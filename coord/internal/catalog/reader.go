@@ -87,10 +87,10 @@ func (s *state) tenant(id string) (coord.Tenant, error) {
 // topology that completes m, but not yet the tenant's new record.
 func resized(r coord.TenantRecord, m *coord.Migration) coord.TenantRecord {
 	if m.Kind == coord.MigrationResize && m.Status == coord.MigrationCompleted &&
-		m.Tenant == r.ID && r.Since <= m.Joint &&
+		m.Tenant == r.ID && r.Since <= m.LastJoint() &&
 		r.Covers(m.Keyspace) && !r.Deletes(m.Keyspace) {
 		r.ReplicationFactor = m.To
-		r.Since = m.Joint + 1
+		r.Since = m.LastJoint() + 1
 	}
 	return r
 }

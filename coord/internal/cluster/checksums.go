@@ -117,10 +117,7 @@ func CompareChecksums(
 		if !ok {
 			continue
 		}
-		mine := coord.KeyspaceChecksum{Keyspace: keyspace}
-		if at, found := slices.BinarySearchFunc(checksums, keyspace, byKeyspace); found {
-			mine = checksums[at]
-		}
+		mine := ChecksumOf(checksums, keyspace)
 		keys = max(keys, mine.Keys)
 		if seen != nil && *seen != mine {
 			equal = false
@@ -128,6 +125,14 @@ func CompareChecksums(
 		seen = &mine
 	}
 	return keys, equal
+}
+
+// ChecksumOf returns the checksum of one keyspace, which may have no keys.
+func ChecksumOf(checksums coord.SpanChecksums, keyspace string) coord.KeyspaceChecksum {
+	if at, found := slices.BinarySearchFunc(checksums, keyspace, byKeyspace); found {
+		return checksums[at]
+	}
+	return coord.KeyspaceChecksum{Keyspace: keyspace}
 }
 
 func byKeyspace(s coord.KeyspaceChecksum, keyspace string) int {

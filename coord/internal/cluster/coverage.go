@@ -171,12 +171,7 @@ func (v *View) findUnmetQuorum(scope scanScope, responded []*Peer) *scanQuorum {
 func (v *View) quorums(scope scanScope) iter.Seq[scanQuorum] {
 	return func(yield func(scanQuorum) bool) {
 		for set := range replicaSets(v.Ring, v.Members, scope, scope.rf) {
-			quorum := scanQuorum{voters: v.intact(set), need: min(coord.Majority(scope.rf), len(set))}
-			// After a loss, the survivors only have to hold all writes. The future replicas show a newer ring.
-			if scope.snapshot || len(quorum.voters) < len(set) {
-				quorum.need = protocol.Fence(len(set), scope.rf)
-			}
-			if !yield(quorum) {
+			if !yield(v.currentQuorum(scope, set)) {
 				return
 			}
 		}
@@ -186,11 +181,26 @@ func (v *View) quorums(scope scanScope) iter.Seq[scanQuorum] {
 
 		next, members := v.future()
 		for set := range replicaSets(next, members, scope, scope.nextRF) {
-			if !yield(scanQuorum{voters: set, need: min(coord.Majority(scope.nextRF), len(set))}) {
+			if !yield(majorityOf(set, scope.nextRF)) {
 				return
 			}
 		}
 	}
+}
+
+func majorityOf(set []*Peer, rf int) scanQuorum {
+	return scanQuorum{voters: set, need: min(coord.Majority(rf), len(set))}
+}
+
+// currentQuorum returns the quorum of one current replica set of a scan.
+func (v *View) currentQuorum(scope scanScope, set []*Peer) scanQuorum {
+	quorum := majorityOf(set, scope.rf)
+	quorum.voters = v.intact(set)
+	// After a loss, the survivors only have to hold all writes. The future replicas show a newer ring.
+	if scope.snapshot || len(quorum.voters) < len(set) {
+		quorum.need = protocol.Fence(len(set), scope.rf)
+	}
+	return quorum
 }
 
 // replicaSets yields the replicas of each part of a scope. members are the peers of r's nodes.

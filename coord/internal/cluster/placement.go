@@ -142,11 +142,16 @@ func (p *Placement) Sets(targets []*Peer) (sets [2]protocol.ReplicaSet) {
 func (v *View) Reachable(t *coord.Tenant, key string, now protocol.Instant) bool {
 	var where Placement
 	v.Place(&where, t.Keyspace, t.Token(key), t.ReplicationFactor)
-	var responsive protocol.Set
-	for i, p := range where.Peers() {
-		if p.Unavailable() == nil && p.frozen(now) == nil {
-			responsive = responsive.With(i)
+	return where.IsQuorum(func(p *Peer) bool { return p.Unavailable() == nil && p.frozen(now) == nil })
+}
+
+// IsQuorum reports whether the replicas that pass a test are enough for an operation at quorum.
+func (p *Placement) IsQuorum(counts func(*Peer) bool) bool {
+	var counted protocol.Set
+	for i, peer := range p.Peers() {
+		if counts(peer) {
+			counted = counted.With(i)
 		}
 	}
-	return protocol.Meets(where.Sets(where.Peers()), coord.Quorum, responsive)
+	return protocol.Meets(p.Sets(p.Peers()), coord.Quorum, counted)
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"math/bits"
 	"slices"
 
 	"github.com/pairdb/coordinator/coord/internal/protocol"
@@ -11,6 +12,20 @@ import (
 type ReplicaRange struct {
 	ring.Span
 	Replicas []*Peer
+}
+
+// Split divides the range into about n parts. It cuts at multiples of a power of two, where the leaves of the
+// nodes' hash trees end too. A cut within a leaf would make the nodes read that leaf's records.
+func (s ReplicaRange) Split(n uint64) (parts []ReplicaRange) {
+	mask := ring.Token(1)<<bits.Len64(uint64(s.Last-s.First)/n) - 1
+	for first := s.First; ; {
+		last := min(first|mask, s.Last)
+		parts = append(parts, ReplicaRange{Span: ring.Span{First: first, Last: last}, Replicas: s.Replicas})
+		if last == s.Last {
+			return parts
+		}
+		first = last + 1
+	}
 }
 
 // ReplicaRanges divides a span into parts whose keys share the same replicas. most is the replication factor.

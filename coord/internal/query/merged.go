@@ -2,7 +2,6 @@ package query
 
 import (
 	"context"
-	"errors"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
@@ -13,7 +12,6 @@ import (
 // summary and misfits. A page is merged
 //
 //   - before coord.ClusterVersion9, whose nodes make no reports,
-//   - while a migration has left too few nodes that have all of some keys (cluster.ErrMoving),
 //   - while the nodes are building their index of names, or that in which they find their locks,
 //   - and if it needs no moment: for one key, and in the search of a unique index (exact.go).
 //
@@ -27,7 +25,7 @@ func (q *query) walk(
 	needsMoment := q.onlyPlan == nil && !q.names.SelectsOneKey()
 	if v.Topology.ClusterVersion() >= coord.ClusterVersion9 && needsMoment && !q.merges {
 		o, err := q.read(ctx, v, tenant, plan, reserve)
-		q.merges = errors.Is(err, cluster.ErrMoving) || (plan == nil && lacksIndex(err))
+		q.merges = plan == nil && lacksIndex(err)
 		if !q.merges {
 			return o, err
 		}

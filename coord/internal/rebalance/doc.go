@@ -16,6 +16,11 @@
 // reconfiguration of RAMBO (Lynch and Shvartsman, 2002), with the order of
 // configurations decided by compare-and-set in the metadata store.
 //
+// A reading compares whole replicas, which a pending one is not until step 2 has ended. So it asks only the current
+// ones, and may show the version of a failed write that step 2 has passed already. That version must not vanish. So
+// step 2 is repeated in a second joint epoch, in which readings need both quorums. Checksums spare it the ranges that
+// agree (catch_up.go).
+//
 // A quorum keeps reads correct, but leaves no replica to spare. So step 1 also waits until the
 // targets, the nodes that gain ranges, respond, and step 3 until they have the data. Step 1 of
 // a replacement retires the old disk for good, and so waits until the other replicas suffice.

@@ -295,7 +295,7 @@ func (r *Rebalancer) impossible(ctx context.Context, t *coord.Topology, m *coord
 	return "", nil
 }
 
-// execute copies the data of the migration in progress, and then completes the migration.
+// execute copies the data of the migration in progress, and then begins the next epoch.
 func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 	if v.Migration.Discarding {
 		return r.discard(ctx, v)
@@ -312,6 +312,9 @@ func (r *Rebalancer) execute(ctx context.Context, v *cluster.View) error {
 		now := t.Current()
 		if now == nil || now.ID != v.Migration.ID || now.Attempt != v.Migration.Attempt || t.Epoch != v.Topology.Epoch {
 			return coord.TopologyStep{}, cluster.ErrUnchanged // The migration has ended or restarted meanwhile.
+		}
+		if !now.Copied && t.ClusterVersion() >= coord.ClusterVersion9 {
+			return coord.TopologyStep{Next: topology.WithCopied(t)}, nil
 		}
 		step.Next, step.Resize, err = topology.Finish(t, r.now())
 		return step, err

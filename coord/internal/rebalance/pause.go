@@ -150,7 +150,7 @@ func (cp *streaming) pause(ctx context.Context, p *cluster.Peer) error {
 	}
 
 	for ticks := time.Tick(roomInterval); cluster.AwaitTick(ctx, ticks); {
-		if r.cluster.View().Topology.Epoch != cp.v.Topology.Epoch {
+		if cp.isSuperseded() {
 			return errSuperseded
 		}
 		if cp.guard.ask(ctx, p) >= 0 {

@@ -62,6 +62,21 @@ func (cp *streaming) run(ctx context.Context) error {
 		return err
 	}
 
+	if cp.m.Copied {
+		err = cp.catchUp(ctx, moves)
+	} else {
+		err = cp.copyAll(ctx, moves)
+	}
+	if err != nil {
+		return err
+	}
+
+	// A target that has failed during the copy may lack keys, and must not become a replica.
+	return checkTargets(ctx, cp.targets)
+}
+
+// copyAll copies the keys after the last checkpoint.
+func (cp *streaming) copyAll(ctx context.Context, moves []rangeMove) (err error) {
 	whole := share(moves, nil)
 	if cp.Total == 0 {
 		cp.Total = cp.count(ctx, moves)
@@ -91,14 +106,17 @@ func (cp *streaming) run(ctx context.Context) error {
 			if err := cp.checkpoint(ctx, i == len(moves)-1 && !more); err != nil {
 				return err
 			}
-			if cp.r.cluster.View().Topology.Epoch != cp.v.Topology.Epoch {
-				return nil // The migration has ended or restarted.
+			if cp.isSuperseded() {
+				return errSuperseded
 			}
 		}
 	}
+	return nil
+}
 
-	// A target that has failed during the copy may lack keys, and must not become a replica.
-	return checkTargets(ctx, cp.targets)
+// isSuperseded reports whether the migration has ended or restarted.
+func (cp *streaming) isSuperseded() bool {
+	return cp.r.cluster.View().Topology.Epoch != cp.v.Topology.Epoch
 }
 
 // lastKeyspace sorts after every real keyspace, so a position with lastKeyspace follows all keys of a token.
@@ -214,7 +232,9 @@ func (cp *streaming) page(ctx context.Context, s *rangeMove, after *coord.Positi
 		}
 	}
 
-	cp.Keys += countedKeys(found)
+	if !cp.m.Copied {
+		cp.Keys += countedKeys(found)
+	}
 	cp.r.copied.Store(&copied{cp.m.ID, cp.MigrationProgress})
 	return next, ctx.Err()
 }

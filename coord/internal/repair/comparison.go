@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/bits"
 	"slices"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/kv"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/ring"
 )
 
 // comparison is one round of anti-entropy, during which the same topology is used.
@@ -96,7 +94,7 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 		return p.reconcile(ctx, s, t, p.scanOf(s, t))
 	}
 
-	parts := split(s, splitInto)
+	parts := s.Split(splitInto)
 	differing := p.differing(ctx, parts, t)
 	if len(differing) == len(parts) && keys <= splitInto*leafKeys {
 		// Every key must be listed anyway, and full pages need fewer round trips.
@@ -108,20 +106,6 @@ func (p *comparison) narrow(ctx context.Context, s cluster.ReplicaRange, t *coor
 		}
 	}
 	return nil
-}
-
-// split divides a range into about n parts. It cuts at multiples of a power of two, where the leaves of the
-// nodes' hash trees end too. A cut within a leaf would make the nodes read that leaf's records.
-func split(s cluster.ReplicaRange, n uint64) (parts []cluster.ReplicaRange) {
-	mask := ring.Token(1)<<bits.Len64(uint64(s.Last-s.First)/n) - 1
-	for first := s.First; ; {
-		last := min(first|mask, s.Last)
-		parts = append(parts, cluster.ReplicaRange{Span: ring.Span{First: first, Last: last}, Replicas: s.Replicas})
-		if last == s.Last {
-			return parts
-		}
-		first = last + 1
-	}
 }
 
 // difference is a range whose replicas differ, with the highest number of keys that one of them has.

@@ -53,7 +53,7 @@ func (p *comparison) bisect(ctx context.Context, s cluster.ReplicaRange, t *coor
 	if err := p.pace(ctx, 0); err != nil {
 		return err
 	}
-	for _, half := range p.differing(ctx, split(s, 2), t) {
+	for _, half := range p.differing(ctx, s.Split(2), t) {
 		if err := p.repairRange(ctx, half.ReplicaRange, t, half.keys); err != nil {
 			return err
 		}
@@ -84,7 +84,7 @@ func (p *comparison) findSuspects(
 	}
 
 	// Only the journals are fetched in parts. For the checksum of a part, the nodes might have to read all its records.
-	for _, part := range split(s, splitInto) {
+	for _, part := range s.Split(splitInto) {
 		more, ok := p.findSuspects(ctx, part, t)
 		if !ok || p.pace(ctx, 0) != nil {
 			return nil, false

@@ -13,7 +13,8 @@ import (
 //
 //	epoch 5  joint, Discarding: the node has no vote in the span, and deletes the span
 //	epoch 6  joint: the span is copied from the other replicas
-//	epoch 7  the node votes again
+//	epoch 7  joint, Copied
+//	epoch 8  the node votes again
 //
 // The invariant: whatever the node has acknowledged before deleting the span belongs to an epoch before the epoch
 // of the copy, and the copy's scans fence off earlier epochs. A delayed request to delete is either rejected for

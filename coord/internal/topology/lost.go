@@ -36,7 +36,9 @@ func installDisk(t *coord.Topology, joining *coord.StorageNode) {
 // different quorum rules. The migration's copy begins again.
 func restart(t *coord.Topology) {
 	t.Epoch++
-	t.Current().Attempt = t.Version
+	m := t.Current()
+	m.Attempt = t.Version
+	m.Copied = false
 }
 
 // Replacement returns the unfinished migration that replaces the disk of a node, or nil.

@@ -100,6 +100,15 @@ func Begin(t *coord.Topology, id string, now time.Time) (coord.Topology, error) 
 	return next, nil
 }
 
+// WithCopied returns t in the epoch between the copy of the migration in progress and its end. In that epoch, readings
+// need quorums of the new replicas too.
+func WithCopied(t *coord.Topology) coord.Topology {
+	next := NextVersion(t)
+	next.Epoch++
+	next.Current().Copied = true
+	return next
+}
+
 // Finish returns t with the migration in progress completed, in a new epoch. If the migration changes a tenant's
 // replication factor, the returned Resize must be stored in the same transaction as the topology.
 func Finish(t *coord.Topology, now time.Time) (coord.Topology, *coord.Resize, error) {

@@ -12,13 +12,14 @@ import (
 func Resized(t *coord.Topology, tenant coord.Tenant) (_ coord.Tenant, ok bool) {
 	for tenant.AsOf < t.TenantsEpoch {
 		at := slices.IndexFunc(t.Migrations, func(m coord.Migration) bool {
-			return m.Joint != 0 && !m.EndedAt.IsZero() && firstEpoch(&m) <= tenant.AsOf+1 && tenant.AsOf <= m.Joint
+			hasRun := m.Joint != 0 && !m.EndedAt.IsZero()
+			return hasRun && firstEpoch(&m) <= tenant.AsOf+1 && tenant.AsOf <= m.LastJoint()
 		})
 		if at < 0 {
 			return coord.Tenant{}, false
 		}
 		m := &t.Migrations[at]
-		tenant.AsOf = m.Joint + 1
+		tenant.AsOf = m.LastJoint() + 1
 		ok = m.Kind == coord.MigrationResize
 		if ok && m.Status == coord.MigrationCompleted && m.Keyspace == tenant.Keyspace {
 			tenant.ReplicationFactor = m.To

@@ -68,6 +68,6 @@ func votesOf(m *coord.Migration) coord.Migration {
 	}
 	return coord.Migration{
 		ID: m.ID, Kind: m.Kind, Node: m.Node, Keyspace: m.Keyspace, To: m.To, Zones: m.Zones, Groups: m.Groups,
-		AcceptLoss: m.AcceptLoss, AlsoLost: m.AlsoLost, Partial: m.Partial, Damaged: m.Damaged,
+		AcceptLoss: m.AcceptLoss, AlsoLost: m.AlsoLost, Partial: m.Partial, Damaged: m.Damaged, Copied: m.Copied,
 	}
 }

@@ -68,10 +68,13 @@ func (c *Cluster) storing(step MigrationStep, from *Route) {
 
 // stepTo returns the step of a migration that leads to a topology.
 func stepTo(next *coord.Topology) MigrationStep {
-	if next.Current() != nil {
-		return MigrationBegins
+	switch m := next.Current(); {
+	case m == nil:
+		return MigrationEnds
+	case m.Copied:
+		return MigrationCheckpoints
 	}
-	return MigrationEnds
+	return MigrationBegins
 }
 
 // Reconnect ends the faults of all routes.

@@ -315,7 +315,7 @@ var queryNeedsBothRings = indexed(onePartition, "rank", func(c *cluster.Cluster)
 	expect(c, "a majority of the new replicas has the result", copiesOnDisk(c) >= 2, true)
 })
 
-func TestQuery_NeedsBothRings(t *testing.T) { queryNeedsBothRings.runBothWays(t) }
+func TestQuery_MergedPageNeedsBothRings(t *testing.T) { queryNeedsBothRings.merged().run(t) }
 
 var lostDiskHidesNoKey = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
 	putOn(c, "k", ranked(1), "n1", "n2")
