@@ -2,7 +2,6 @@ package pebble
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -58,8 +57,8 @@ func (x *expiryIndex) namespace() byte { return layout.Expiry }
 
 const countExpiredEvery = time.Second
 
-// expirer does what follows from the passing of time: it tells watchers of expired values, subtracts those from the
-// keyspaces' sizes, and strips them when a coordinator asks for it.
+// expirer does what follows from the passing of time: it tells watchers of expired values, and subtracts those from the
+// keyspaces' sizes.
 type expirer struct {
 	records  *records
 	expiries *expiryIndex
@@ -144,63 +143,4 @@ func (x *expirer) logExpiry(w *writer, key coord.Position) error {
 		x.changes.Add(w.Batch, &key, &current.head)
 	}
 	return nil
-}
-
-// stripExpired serves a coord.StripRequest. It strips one batch of values.
-func (n *Node) stripExpired(ctx context.Context, req coord.StripRequest) (more bool, err error) {
-	if n.expiries.Last() < 0 {
-		return false, nil // No value has an expiry.
-	}
-
-	// A value must have expired by the node's clock too, so that one wrong clock cannot destroy it.
-	end := expiry.Position{At: min(max(req.Before, 0), expiry.After(n.opts.Wall()).At)}
-	hasMore := make(chan bool, 1) // The task may still run after ctx has ended the call.
-	strip := func(w *writer) error {
-		entries := 0
-		more, err := n.expiries.Drain(end, func(e expiry.Position) error {
-			if entries >= maxCommitEntries {
-				return expiry.ErrEnough
-			}
-			entries += n.secondary.mostEntries(e.Key)
-			return n.expirer.strip(w, e)
-		})
-		hasMore <- more
-		if err != nil { // An unreadable record must not keep the caller from stripping the other values.
-			n.warn(fmt.Errorf("strip expired values: %w", err))
-		}
-		return nil
-	}
-
-	if err := n.tasks.run(ctx, 0, func(cs *criticalSection) error { return cs.commit(removal, strip) }); err != nil {
-		return false, fmt.Errorf("strip expired values: %w", err)
-	}
-	return <-hasMore, nil
-}
-
-// strip stages the removal of an expired value, given its entry in the expiry index. The version's head stays.
-func (x *expirer) strip(w *writer, e expiry.Position) error {
-	x.key = layout.AppendKey(x.key[:0], layout.Record, &e.Key)
-	rec, err := x.records.get(x.records.db, x.key)
-	if err != nil {
-		return err
-	}
-	if !expiry.Indexed(&rec.head) || rec.head.Expires != e.At {
-		return nil // The entry is stale, and says nothing about the stored value.
-	}
-	if rec.head.Lock != nil {
-		return nil // A value that a transaction has locked is visited again after the write that unlocks the key.
-	}
-
-	changedAt := x.records.clock.heldSince(rec.stored)
-	before := &entry{key: e.Key, storedVersion: storedVersion{head: rec.head, size: rec.size}, changedAt: changedAt}
-	after := &entry{key: e.Key, storedVersion: storedVersion{head: rec.head, loaded: true}, changedAt: changedAt}
-	after.head.Stripped = true
-	return w.stage(change{
-		before: before,
-		after:  after,
-		// The record must not look new to garbage collection or to an incremental backup.
-		stored: rec.stored,
-		// The index entry goes with the value, so this is the last chance to tell watchers of the expiry.
-		logged: !x.changes.reporter.Passed(e),
-	})
 }

@@ -43,10 +43,11 @@ func (w *wallNode) wantSize(want int) {
 func (w *wallNode) strip(before int64) (calls int) {
 	w.t.Helper()
 	for more := true; more; calls++ {
-		var err error
-		if more, err = ask(w.t, w, coord.StripRequest{Before: before}); err != nil {
+		stripped, err := ask(w.t, w, coord.StripRequest{Before: before})
+		if err != nil {
 			w.t.Fatal(err)
 		}
+		more = stripped.More
 	}
 	return calls
 }

@@ -271,7 +271,7 @@ func TestArraysDivideABatch(t *testing.T) {
 		}
 
 		steps := 1
-		for must.Value(ask(t, n, coord.StripRequest{Before: 3}))(t) {
+		for must.Value(ask(t, n, coord.StripRequest{Before: 3}))(t).More {
 			steps++
 		}
 		if left := n.secondary.Bytes("t"); steps != commits || left != 0 {

@@ -50,8 +50,8 @@ func stripExpired(c *replicaCase) {
 		return all
 	}
 	strip := func(before time.Duration) {
-		if more, err := ask(c, coord.StripRequest{Before: now() + int64(before)}); more || err != nil {
-			c.t.Fatalf("strip: more %t, error %v", more, err)
+		if r, err := ask(c, coord.StripRequest{Before: now() + int64(before)}); r.More || err != nil {
+			c.t.Fatalf("strip: more %t, error %v", r.More, err)
 		}
 	}
 	whole := checksums()

@@ -159,12 +159,14 @@ func expiredMessage(v coord.ExpiredVersion) *pb.ExpiredVersion {
 }
 
 func readExpired(keyspace string, messages []*pb.ExpiredVersion) []coord.ExpiredVersion {
-	return convert.Each(messages, func(m *pb.ExpiredVersion) coord.ExpiredVersion {
-		return coord.ExpiredVersion{
-			Position: coord.Position{Token: ring.Token(m.Token), Keyspace: keyspace, Key: strings.Clone(m.Key)},
-			Sum:      m.Sum, Value: m.Value, Expires: m.Expires, Stripped: m.Stripped,
-		}
-	})
+	return convert.Each(messages, func(m *pb.ExpiredVersion) coord.ExpiredVersion { return readVersionIn(keyspace, m) })
+}
+
+func readVersionIn(keyspace string, m *pb.ExpiredVersion) coord.ExpiredVersion {
+	return coord.ExpiredVersion{
+		Position: coord.Position{Token: ring.Token(m.GetToken()), Keyspace: keyspace, Key: strings.Clone(m.GetKey())},
+		Sum:      m.GetSum(), Value: m.GetValue(), Expires: m.GetExpires(), Stripped: m.GetStripped(),
+	}
 }
 
 func doubtRequestMessage(h coord.Header, r coord.DoubtRequest) *pb.ScanRequest {

@@ -194,12 +194,7 @@ var encodings = []*encoding{
 
 	// Removal.
 
-	row("Strip", viaRPC, "strip expired values on",
-		func(_ coord.Header, r coord.StripRequest) *pb.StripRequest { return &pb.StripRequest{Before: r.Before} },
-		func(m *pb.StripRequest) coord.NodeRequest { return coord.StripRequest{Before: m.Before} },
-		func(_ coord.StripRequest, more bool) *pb.StripResponse { return &pb.StripResponse{More: more} },
-		func(_ coord.StripRequest, m *pb.StripResponse) (bool, error) { return m.More, nil },
-	),
+	row("Strip", viaRPC, "strip expired values on", stripMessage, readStrip, strippedMessage, readStripped),
 	row("Forget", viaRPC, "forget the stamped keys of",
 		func(h coord.Header, r coord.ForgetRequest) *pb.ForgetRequest {
 			return &pb.ForgetRequest{

@@ -7,6 +7,8 @@ import (
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
+	"github.com/pairdb/coordinator/coord/internal/kv"
+	"github.com/pairdb/coordinator/coord/internal/protocol"
 	"github.com/pairdb/coordinator/coord/internal/prune"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 )
@@ -16,6 +18,12 @@ type Metadata interface {
 	coord.Checkpoints
 	DeletedKeyspaces(ctx context.Context, after string, limit int) ([]string, error)
 	ForgetKeyspace(ctx context.Context, keyspace string) error
+}
+
+// Keys reads and changes single keys. *kv.Executor implements Keys.
+type Keys interface {
+	Update(context.Context, coord.Meter, coord.UpdateRequest) (coord.UpdateResult, error)
+	ReadKeys(protocol.ReadMode, *cluster.View, []kv.Key) (bytes int64, _ error)
 }
 
 // Options configures a Collector.
@@ -45,7 +53,7 @@ type Collector struct {
 	options   Options
 	cluster   *cluster.Cluster
 	metadata  Metadata
-	updater   Updater
+	keys      Keys
 	resolver  Resolver
 	purges    *prune.Job
 	collected atomic.Int64
@@ -56,9 +64,9 @@ type Collector struct {
 }
 
 // New returns a Collector.
-func New(c *cluster.Cluster, metadata Metadata, updater Updater, resolver Resolver, options Options) *Collector {
+func New(c *cluster.Cluster, metadata Metadata, keys Keys, resolver Resolver, options Options) *Collector {
 	return &Collector{
-		options: options, cluster: c, metadata: metadata, updater: updater, resolver: resolver,
+		options: options, cluster: c, metadata: metadata, keys: keys, resolver: resolver,
 		purges: prune.New(c, metadata),
 	}
 }

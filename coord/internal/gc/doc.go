@@ -14,7 +14,8 @@
 //
 // An expired value hides older versions, so the value's head is treated like a tombstone. The
 // bytes are dropped (stripped) much earlier, once no operation can still consider the value live
-// (Options.StripDelay). The median clock of the storage nodes decides when.
+// (Options.StripDelay). The median clock of the storage nodes decides when. A value under an index is first read at
+// quorum, because a query could not tell afterwards that an extension is in doubt (see coord.StripRequest).
 //
 // A lease that has run out is deleted like a released lease. The lease's tombstone, and
 // later the low-water mark, keep the next fencing token above all earlier tokens.

@@ -9,11 +9,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 )
 
-// Updater runs conditional operations.
-type Updater interface {
-	Update(context.Context, coord.Meter, coord.UpdateRequest) (coord.UpdateResult, error)
-}
-
 // leaseWindow limits the deletions of leases and receipts in flight.
 const leaseWindow = 32
 
@@ -37,7 +32,7 @@ func (k *Collector) deleteEnded(ctx context.Context, ended []coord.Position) err
 				req.NeedsValue = true
 				req.Update = coord.DeleteEndedLease
 			}
-			all.Go(func() { _, errs[i] = k.updater.Update(ctx, coord.Free{}, req) })
+			all.Go(func() { _, errs[i] = k.keys.Update(ctx, coord.Free{}, req) })
 		}
 		all.Wait()
 		if err := cmp.Or(errs...); err != nil {

@@ -232,8 +232,8 @@ var includeSharesTheMoment = indexed(cluster.Config{Nodes: 4, AlwaysLock: true},
 
 func TestQuery_IncludedKeysHaveThePagesMoment(t *testing.T) { includeSharesTheMoment.run(t) }
 
-// An extension has been promised by n1 and n2, and has reached only n3 when the value expires.
-var extensionOnTheThirdReplica = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
+// strandExtension gives k a value, and an extension that n1 and n2 have promised, but only n3 has stored.
+func strandExtension(c *cluster.Cluster) {
 	c.Must(putFor(c, "k", []byte(inside), time.Second))
 	time.Sleep(10 * time.Millisecond)
 	held := c.Node("n3").Head("k")
@@ -244,11 +244,42 @@ var extensionOnTheThirdReplica = indexed(cluster.Config{}, "rank", func(c *clust
 		callDirectly(c, c.Node(id), coord.CallPrepare, at, extended)
 	}
 	storeOn(c, "k", extended, "n3")
+}
+
+var extensionOnTheThirdReplica = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
+	strandExtension(c)
 	time.Sleep(10 * time.Second) // All clocks pass the expiry, also that of a node which is not heard.
 	expectAgreement(c, []string{"n1", "n2"}, []string{"n2", "n3"})
 })
 
 func TestQuery_ExpiryWaitsForAnExtensionInDoubt(t *testing.T) { extensionOnTheThirdReplica.run(t) }
+
+var extensionOfAStrippedValue = indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
+	strandExtension(c)
+	askOnly(c, "n1", "n2")
+	c.Until("the value and its entry are gone", func() bool {
+		return c.Node("n1").Head("k").Stripped && c.Node("n2").Head("k").Stripped
+	})
+	expectAgreement(c, []string{"n1", "n2"}, []string{"n2", "n3"})
+})
+
+func TestQuery_NoExtensionOutlastsAStrippedValue(t *testing.T) { extensionOfAStrippedValue.run(t) }
+
+func TestQuery_AllExpiredValuesOfAnIndexAreStripped(t *testing.T) {
+	indexed(cluster.Config{}, "rank", func(c *cluster.Cluster) {
+		const keys = 2500
+		expiring := foreignVersion(time.Now(), 0, inside)
+		expiring.Expires = time.Now().Add(time.Second).UnixNano()
+		putJobsOn(c, keys, expiring, "n1", "n2", "n3")
+		c.Until("a value is stripped", func() bool { return c.Node("n1").Head(job(0)).Stripped })
+		time.Sleep(time.Second)
+		for _, n := range c.Nodes() {
+			for i := range keys {
+				expect(c, "stripped on "+n.ID+": "+job(i), n.Head(job(i)).Stripped, true)
+			}
+		}
+	}).run(t)
+}
 
 func TestQuery_SumOfBusyExpiringKeysIsExact(t *testing.T) {
 	indexed(cluster.Config{Nodes: 4}, "rank", func(c *cluster.Cluster) {

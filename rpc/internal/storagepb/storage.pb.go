@@ -2511,7 +2511,8 @@ func (x *Overhead) GetStamped() int64 {
 
 type StripRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Before        int64                  `protobuf:"fixed64,1,opt,name=before,proto3" json:"before,omitempty"` // values that expired before this time, in nanoseconds since 1970
+	Before        int64                  `protobuf:"fixed64,1,opt,name=before,proto3" json:"before,omitempty"`          // values that expired before this time, in nanoseconds since 1970
+	Settled       []uint64               `protobuf:"fixed64,2,rep,packed,name=settled,proto3" json:"settled,omitempty"` // checksums of versions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2553,9 +2554,17 @@ func (x *StripRequest) GetBefore() int64 {
 	return 0
 }
 
+func (x *StripRequest) GetSettled() []uint64 {
+	if x != nil {
+		return x.Settled
+	}
+	return nil
+}
+
 type StripResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	More          bool                   `protobuf:"varint,1,opt,name=more,proto3" json:"more,omitempty"` // the node has reached its limit of work
+	More          bool                   `protobuf:"varint,1,opt,name=more,proto3" json:"more,omitempty"` // further values are due
+	Unsettled     []*UnsettledVersion    `protobuf:"bytes,2,rep,name=unsettled,proto3" json:"unsettled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2597,6 +2606,65 @@ func (x *StripResponse) GetMore() bool {
 	return false
 }
 
+func (x *StripResponse) GetUnsettled() []*UnsettledVersion {
+	if x != nil {
+		return x.Unsettled
+	}
+	return nil
+}
+
+type UnsettledVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keyspace      string                 `protobuf:"bytes,1,opt,name=keyspace,proto3" json:"keyspace,omitempty"`
+	Version       *ExpiredVersion        `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnsettledVersion) Reset() {
+	*x = UnsettledVersion{}
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsettledVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsettledVersion) ProtoMessage() {}
+
+func (x *UnsettledVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsettledVersion.ProtoReflect.Descriptor instead.
+func (*UnsettledVersion) Descriptor() ([]byte, []int) {
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *UnsettledVersion) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *UnsettledVersion) GetVersion() *ExpiredVersion {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
 type Position struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Token         uint64                 `protobuf:"fixed64,1,opt,name=token,proto3" json:"token,omitempty"`
@@ -2608,7 +2676,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2688,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[27]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +2701,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{27}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Position) GetToken() uint64 {
@@ -2707,7 +2775,7 @@ type ScanRequest struct {
 
 func (x *ScanRequest) Reset() {
 	*x = ScanRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2787,7 @@ func (x *ScanRequest) String() string {
 func (*ScanRequest) ProtoMessage() {}
 
 func (x *ScanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[28]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2800,7 @@ func (x *ScanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanRequest.ProtoReflect.Descriptor instead.
 func (*ScanRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{28}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ScanRequest) GetKeyspace() string {
@@ -3019,7 +3087,7 @@ type Moment struct {
 
 func (x *Moment) Reset() {
 	*x = Moment{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3099,7 @@ func (x *Moment) String() string {
 func (*Moment) ProtoMessage() {}
 
 func (x *Moment) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[29]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3112,7 @@ func (x *Moment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Moment.ProtoReflect.Descriptor instead.
 func (*Moment) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{29}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Moment) GetIncarnation() uint64 {
@@ -3072,7 +3140,7 @@ type Span struct {
 
 func (x *Span) Reset() {
 	*x = Span{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3152,7 @@ func (x *Span) String() string {
 func (*Span) ProtoMessage() {}
 
 func (x *Span) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[30]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3165,7 @@ func (x *Span) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Span.ProtoReflect.Descriptor instead.
 func (*Span) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{30}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Span) GetFirst() uint64 {
@@ -3143,7 +3211,7 @@ type ScanResponse struct {
 
 func (x *ScanResponse) Reset() {
 	*x = ScanResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3155,7 +3223,7 @@ func (x *ScanResponse) String() string {
 func (*ScanResponse) ProtoMessage() {}
 
 func (x *ScanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[31]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3168,7 +3236,7 @@ func (x *ScanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanResponse.ProtoReflect.Descriptor instead.
 func (*ScanResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{31}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ScanResponse) GetItems() []*ScanItem {
@@ -3324,7 +3392,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3336,7 +3404,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[32]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3349,7 +3417,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{32}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Check) GetForgotten() bool {
@@ -3400,7 +3468,7 @@ type RowReport struct {
 
 func (x *RowReport) Reset() {
 	*x = RowReport{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3412,7 +3480,7 @@ func (x *RowReport) String() string {
 func (*RowReport) ProtoMessage() {}
 
 func (x *RowReport) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[33]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3425,7 +3493,7 @@ func (x *RowReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowReport.ProtoReflect.Descriptor instead.
 func (*RowReport) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{33}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RowReport) GetKey() string {
@@ -3517,7 +3585,7 @@ type MarkedKey struct {
 
 func (x *MarkedKey) Reset() {
 	*x = MarkedKey{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3529,7 +3597,7 @@ func (x *MarkedKey) String() string {
 func (*MarkedKey) ProtoMessage() {}
 
 func (x *MarkedKey) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[34]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3542,7 +3610,7 @@ func (x *MarkedKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MarkedKey.ProtoReflect.Descriptor instead.
 func (*MarkedKey) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{34}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MarkedKey) GetPosition() *Position {
@@ -3578,7 +3646,7 @@ type HideRequest struct {
 
 func (x *HideRequest) Reset() {
 	*x = HideRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +3658,7 @@ func (x *HideRequest) String() string {
 func (*HideRequest) ProtoMessage() {}
 
 func (x *HideRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[35]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +3671,7 @@ func (x *HideRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HideRequest.ProtoReflect.Descriptor instead.
 func (*HideRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{35}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *HideRequest) GetKeyspace() string {
@@ -3635,7 +3703,7 @@ type HideResponse struct {
 
 func (x *HideResponse) Reset() {
 	*x = HideResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +3715,7 @@ func (x *HideResponse) String() string {
 func (*HideResponse) ProtoMessage() {}
 
 func (x *HideResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[36]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +3728,7 @@ func (x *HideResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HideResponse.ProtoReflect.Descriptor instead.
 func (*HideResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{36}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
 }
 
 // Journal has a node's recent changes, as columns of the fields of coord.JournalEntry.
@@ -3675,7 +3743,7 @@ type Journal struct {
 
 func (x *Journal) Reset() {
 	*x = Journal{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3687,7 +3755,7 @@ func (x *Journal) String() string {
 func (*Journal) ProtoMessage() {}
 
 func (x *Journal) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[37]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3700,7 +3768,7 @@ func (x *Journal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Journal.ProtoReflect.Descriptor instead.
 func (*Journal) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{37}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Journal) GetTokens() []uint64 {
@@ -3740,7 +3808,7 @@ type BriefItems struct {
 
 func (x *BriefItems) Reset() {
 	*x = BriefItems{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +3820,7 @@ func (x *BriefItems) String() string {
 func (*BriefItems) ProtoMessage() {}
 
 func (x *BriefItems) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[38]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +3833,7 @@ func (x *BriefItems) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BriefItems.ProtoReflect.Descriptor instead.
 func (*BriefItems) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{38}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *BriefItems) GetKeys() []string {
@@ -3831,7 +3899,7 @@ type ScanItem struct {
 
 func (x *ScanItem) Reset() {
 	*x = ScanItem{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +3911,7 @@ func (x *ScanItem) String() string {
 func (*ScanItem) ProtoMessage() {}
 
 func (x *ScanItem) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[39]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +3924,7 @@ func (x *ScanItem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanItem.ProtoReflect.Descriptor instead.
 func (*ScanItem) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{39}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ScanItem) GetPosition() *Position {
@@ -3913,7 +3981,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3925,7 +3993,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[40]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3938,7 +4006,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{40}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Lease) GetHolder() string {
@@ -3982,7 +4050,7 @@ type ChecksumsRequest struct {
 
 func (x *ChecksumsRequest) Reset() {
 	*x = ChecksumsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3994,7 +4062,7 @@ func (x *ChecksumsRequest) String() string {
 func (*ChecksumsRequest) ProtoMessage() {}
 
 func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[41]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4007,7 +4075,7 @@ func (x *ChecksumsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsRequest.ProtoReflect.Descriptor instead.
 func (*ChecksumsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{41}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ChecksumsRequest) GetEpoch() uint64 {
@@ -4055,7 +4123,7 @@ type ChecksumsResponse struct {
 
 func (x *ChecksumsResponse) Reset() {
 	*x = ChecksumsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4067,7 +4135,7 @@ func (x *ChecksumsResponse) String() string {
 func (*ChecksumsResponse) ProtoMessage() {}
 
 func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[42]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4080,7 +4148,7 @@ func (x *ChecksumsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChecksumsResponse.ProtoReflect.Descriptor instead.
 func (*ChecksumsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{42}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ChecksumsResponse) GetKeyspaces() []string {
@@ -4112,7 +4180,7 @@ type SpanChecksums struct {
 
 func (x *SpanChecksums) Reset() {
 	*x = SpanChecksums{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4124,7 +4192,7 @@ func (x *SpanChecksums) String() string {
 func (*SpanChecksums) ProtoMessage() {}
 
 func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[43]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4137,7 +4205,7 @@ func (x *SpanChecksums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpanChecksums.ProtoReflect.Descriptor instead.
 func (*SpanChecksums) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{43}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SpanChecksums) GetKeyspace() []uint32 {
@@ -4188,7 +4256,7 @@ type TopologyStamp struct {
 
 func (x *TopologyStamp) Reset() {
 	*x = TopologyStamp{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4268,7 @@ func (x *TopologyStamp) String() string {
 func (*TopologyStamp) ProtoMessage() {}
 
 func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[44]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4281,7 @@ func (x *TopologyStamp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopologyStamp.ProtoReflect.Descriptor instead.
 func (*TopologyStamp) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{44}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TopologyStamp) GetCluster() string {
@@ -4272,7 +4340,7 @@ type TenantRecord struct {
 
 func (x *TenantRecord) Reset() {
 	*x = TenantRecord{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4284,7 +4352,7 @@ func (x *TenantRecord) String() string {
 func (*TenantRecord) ProtoMessage() {}
 
 func (x *TenantRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[45]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4297,7 +4365,7 @@ func (x *TenantRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TenantRecord.ProtoReflect.Descriptor instead.
 func (*TenantRecord) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{45}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TenantRecord) GetId() string {
@@ -4448,7 +4516,7 @@ type RestoreState struct {
 
 func (x *RestoreState) Reset() {
 	*x = RestoreState{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4460,7 +4528,7 @@ func (x *RestoreState) String() string {
 func (*RestoreState) ProtoMessage() {}
 
 func (x *RestoreState) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[46]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4473,7 +4541,7 @@ func (x *RestoreState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreState.ProtoReflect.Descriptor instead.
 func (*RestoreState) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{46}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RestoreState) GetOrigin() string {
@@ -4537,7 +4605,7 @@ type UndonePeriod struct {
 
 func (x *UndonePeriod) Reset() {
 	*x = UndonePeriod{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4549,7 +4617,7 @@ func (x *UndonePeriod) String() string {
 func (*UndonePeriod) ProtoMessage() {}
 
 func (x *UndonePeriod) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[47]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4562,7 +4630,7 @@ func (x *UndonePeriod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndonePeriod.ProtoReflect.Descriptor instead.
 func (*UndonePeriod) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{47}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UndonePeriod) GetFrom() int64 {
@@ -4602,7 +4670,7 @@ type CatalogRequest struct {
 
 func (x *CatalogRequest) Reset() {
 	*x = CatalogRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4614,7 +4682,7 @@ func (x *CatalogRequest) String() string {
 func (*CatalogRequest) ProtoMessage() {}
 
 func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[48]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4627,7 +4695,7 @@ func (x *CatalogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogRequest.ProtoReflect.Descriptor instead.
 func (*CatalogRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{48}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CatalogRequest) GetNodeId() string {
@@ -4703,7 +4771,7 @@ type CatalogResponse struct {
 
 func (x *CatalogResponse) Reset() {
 	*x = CatalogResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4715,7 +4783,7 @@ func (x *CatalogResponse) String() string {
 func (*CatalogResponse) ProtoMessage() {}
 
 func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[49]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4728,7 +4796,7 @@ func (x *CatalogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogResponse.ProtoReflect.Descriptor instead.
 func (*CatalogResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{49}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CatalogResponse) GetNodeId() string {
@@ -4807,7 +4875,7 @@ type LowWaterMark struct {
 
 func (x *LowWaterMark) Reset() {
 	*x = LowWaterMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4819,7 +4887,7 @@ func (x *LowWaterMark) String() string {
 func (*LowWaterMark) ProtoMessage() {}
 
 func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[50]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4832,7 +4900,7 @@ func (x *LowWaterMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LowWaterMark.ProtoReflect.Descriptor instead.
 func (*LowWaterMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{50}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LowWaterMark) GetRange() uint32 {
@@ -4860,7 +4928,7 @@ type FloorsRequest struct {
 
 func (x *FloorsRequest) Reset() {
 	*x = FloorsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +4940,7 @@ func (x *FloorsRequest) String() string {
 func (*FloorsRequest) ProtoMessage() {}
 
 func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[51]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +4953,7 @@ func (x *FloorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsRequest.ProtoReflect.Descriptor instead.
 func (*FloorsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{51}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *FloorsRequest) GetEpoch() uint64 {
@@ -4918,7 +4986,7 @@ type FloorsResponse struct {
 
 func (x *FloorsResponse) Reset() {
 	*x = FloorsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4930,7 +4998,7 @@ func (x *FloorsResponse) String() string {
 func (*FloorsResponse) ProtoMessage() {}
 
 func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[52]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4943,7 +5011,7 @@ func (x *FloorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FloorsResponse.ProtoReflect.Descriptor instead.
 func (*FloorsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{52}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FloorsResponse) GetLowWaterMarks() []*LowWaterMark {
@@ -4963,7 +5031,7 @@ type AdvanceRequest struct {
 
 func (x *AdvanceRequest) Reset() {
 	*x = AdvanceRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4975,7 +5043,7 @@ func (x *AdvanceRequest) String() string {
 func (*AdvanceRequest) ProtoMessage() {}
 
 func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[53]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4988,7 +5056,7 @@ func (x *AdvanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceRequest.ProtoReflect.Descriptor instead.
 func (*AdvanceRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{53}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AdvanceRequest) GetKnown() uint64 {
@@ -5014,7 +5082,7 @@ type AdvanceResponse struct {
 
 func (x *AdvanceResponse) Reset() {
 	*x = AdvanceResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5094,7 @@ func (x *AdvanceResponse) String() string {
 func (*AdvanceResponse) ProtoMessage() {}
 
 func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[54]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5107,7 @@ func (x *AdvanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceResponse.ProtoReflect.Descriptor instead.
 func (*AdvanceResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{54}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AdvanceResponse) GetGeneration() uint64 {
@@ -5067,7 +5135,7 @@ type ChangesRequest struct {
 
 func (x *ChangesRequest) Reset() {
 	*x = ChangesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5079,7 +5147,7 @@ func (x *ChangesRequest) String() string {
 func (*ChangesRequest) ProtoMessage() {}
 
 func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[55]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5092,7 +5160,7 @@ func (x *ChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesRequest.ProtoReflect.Descriptor instead.
 func (*ChangesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{55}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ChangesRequest) GetKeyspace() string {
@@ -5155,7 +5223,7 @@ type PollsRequest struct {
 
 func (x *PollsRequest) Reset() {
 	*x = PollsRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5235,7 @@ func (x *PollsRequest) String() string {
 func (*PollsRequest) ProtoMessage() {}
 
 func (x *PollsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[56]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5248,7 @@ func (x *PollsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsRequest.ProtoReflect.Descriptor instead.
 func (*PollsRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{56}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PollsRequest) GetPolls() []*Poll {
@@ -5207,7 +5275,7 @@ type Poll struct {
 
 func (x *Poll) Reset() {
 	*x = Poll{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5219,7 +5287,7 @@ func (x *Poll) String() string {
 func (*Poll) ProtoMessage() {}
 
 func (x *Poll) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[57]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5232,7 +5300,7 @@ func (x *Poll) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Poll.ProtoReflect.Descriptor instead.
 func (*Poll) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{57}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Poll) GetId() uint64 {
@@ -5258,7 +5326,7 @@ type PollsResponse struct {
 
 func (x *PollsResponse) Reset() {
 	*x = PollsResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5270,7 +5338,7 @@ func (x *PollsResponse) String() string {
 func (*PollsResponse) ProtoMessage() {}
 
 func (x *PollsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[58]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5283,7 +5351,7 @@ func (x *PollsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollsResponse.ProtoReflect.Descriptor instead.
 func (*PollsResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{58}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PollsResponse) GetResults() []*PollResult {
@@ -5306,7 +5374,7 @@ type PollResult struct {
 
 func (x *PollResult) Reset() {
 	*x = PollResult{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5318,7 +5386,7 @@ func (x *PollResult) String() string {
 func (*PollResult) ProtoMessage() {}
 
 func (x *PollResult) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[59]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5331,7 +5399,7 @@ func (x *PollResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollResult.ProtoReflect.Descriptor instead.
 func (*PollResult) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{59}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PollResult) GetId() uint64 {
@@ -5381,7 +5449,7 @@ type ChangesResponse struct {
 
 func (x *ChangesResponse) Reset() {
 	*x = ChangesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5393,7 +5461,7 @@ func (x *ChangesResponse) String() string {
 func (*ChangesResponse) ProtoMessage() {}
 
 func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[60]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5406,7 +5474,7 @@ func (x *ChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangesResponse.ProtoReflect.Descriptor instead.
 func (*ChangesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{60}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ChangesResponse) GetChanges() []*KeyChange {
@@ -5451,7 +5519,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5463,7 +5531,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[61]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5476,7 +5544,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{61}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *KeyChange) GetKey() string {
@@ -5526,7 +5594,7 @@ type OpenPromisesRequest struct {
 
 func (x *OpenPromisesRequest) Reset() {
 	*x = OpenPromisesRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5538,7 +5606,7 @@ func (x *OpenPromisesRequest) String() string {
 func (*OpenPromisesRequest) ProtoMessage() {}
 
 func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[62]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5551,7 +5619,7 @@ func (x *OpenPromisesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesRequest.ProtoReflect.Descriptor instead.
 func (*OpenPromisesRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{62}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *OpenPromisesRequest) GetEpoch() uint64 {
@@ -5586,7 +5654,7 @@ type OpenPromisesResponse struct {
 
 func (x *OpenPromisesResponse) Reset() {
 	*x = OpenPromisesResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5598,7 +5666,7 @@ func (x *OpenPromisesResponse) String() string {
 func (*OpenPromisesResponse) ProtoMessage() {}
 
 func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[63]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5611,7 +5679,7 @@ func (x *OpenPromisesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenPromisesResponse.ProtoReflect.Descriptor instead.
 func (*OpenPromisesResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{63}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *OpenPromisesResponse) GetCount() uint32 {
@@ -5639,7 +5707,7 @@ type PromisedKeys struct {
 
 func (x *PromisedKeys) Reset() {
 	*x = PromisedKeys{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5651,7 +5719,7 @@ func (x *PromisedKeys) String() string {
 func (*PromisedKeys) ProtoMessage() {}
 
 func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[64]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5664,7 +5732,7 @@ func (x *PromisedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromisedKeys.ProtoReflect.Descriptor instead.
 func (*PromisedKeys) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{64}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PromisedKeys) GetKeyspace() string {
@@ -5698,7 +5766,7 @@ type ClearRequest struct {
 
 func (x *ClearRequest) Reset() {
 	*x = ClearRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5710,7 +5778,7 @@ func (x *ClearRequest) String() string {
 func (*ClearRequest) ProtoMessage() {}
 
 func (x *ClearRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[65]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5723,7 +5791,7 @@ func (x *ClearRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearRequest.ProtoReflect.Descriptor instead.
 func (*ClearRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{65}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ClearRequest) GetBelow() uint64 {
@@ -5749,7 +5817,7 @@ type ClearResponse struct {
 
 func (x *ClearResponse) Reset() {
 	*x = ClearResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5761,7 +5829,7 @@ func (x *ClearResponse) String() string {
 func (*ClearResponse) ProtoMessage() {}
 
 func (x *ClearResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[66]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5774,7 +5842,7 @@ func (x *ClearResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearResponse.ProtoReflect.Descriptor instead.
 func (*ClearResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{66}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ClearResponse) GetCleared() bool {
@@ -5800,7 +5868,7 @@ type PruneRequest struct {
 
 func (x *PruneRequest) Reset() {
 	*x = PruneRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5812,7 +5880,7 @@ func (x *PruneRequest) String() string {
 func (*PruneRequest) ProtoMessage() {}
 
 func (x *PruneRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[67]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5825,7 +5893,7 @@ func (x *PruneRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRequest.ProtoReflect.Descriptor instead.
 func (*PruneRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{67}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PruneRequest) GetTopology() *TopologyStamp {
@@ -5893,7 +5961,7 @@ type PruneResponse struct {
 
 func (x *PruneResponse) Reset() {
 	*x = PruneResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5905,7 +5973,7 @@ func (x *PruneResponse) String() string {
 func (*PruneResponse) ProtoMessage() {}
 
 func (x *PruneResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[68]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5918,7 +5986,7 @@ func (x *PruneResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneResponse.ProtoReflect.Descriptor instead.
 func (*PruneResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{68}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PruneResponse) GetKeyspace() string {
@@ -5981,7 +6049,7 @@ type DiscardRequest struct {
 
 func (x *DiscardRequest) Reset() {
 	*x = DiscardRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5993,7 +6061,7 @@ func (x *DiscardRequest) String() string {
 func (*DiscardRequest) ProtoMessage() {}
 
 func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[69]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6006,7 +6074,7 @@ func (x *DiscardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardRequest.ProtoReflect.Descriptor instead.
 func (*DiscardRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{69}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DiscardRequest) GetEpoch() uint64 {
@@ -6038,7 +6106,7 @@ type DiscardResponse struct {
 
 func (x *DiscardResponse) Reset() {
 	*x = DiscardResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6050,7 +6118,7 @@ func (x *DiscardResponse) String() string {
 func (*DiscardResponse) ProtoMessage() {}
 
 func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[70]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6063,7 +6131,7 @@ func (x *DiscardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardResponse.ProtoReflect.Descriptor instead.
 func (*DiscardResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{70}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{71}
 }
 
 // ForgetRequest is a coord.ForgetRequest.
@@ -6080,7 +6148,7 @@ type ForgetRequest struct {
 
 func (x *ForgetRequest) Reset() {
 	*x = ForgetRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6092,7 +6160,7 @@ func (x *ForgetRequest) String() string {
 func (*ForgetRequest) ProtoMessage() {}
 
 func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[71]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6105,7 +6173,7 @@ func (x *ForgetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetRequest.ProtoReflect.Descriptor instead.
 func (*ForgetRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{71}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ForgetRequest) GetEpoch() uint64 {
@@ -6155,7 +6223,7 @@ type ForgetResponse struct {
 
 func (x *ForgetResponse) Reset() {
 	*x = ForgetResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6167,7 +6235,7 @@ func (x *ForgetResponse) String() string {
 func (*ForgetResponse) ProtoMessage() {}
 
 func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[72]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6180,7 +6248,7 @@ func (x *ForgetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetResponse.ProtoReflect.Descriptor instead.
 func (*ForgetResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{72}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ForgetResponse) GetHorizon() int64 {
@@ -6217,7 +6285,7 @@ type HoldRequest struct {
 
 func (x *HoldRequest) Reset() {
 	*x = HoldRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6229,7 +6297,7 @@ func (x *HoldRequest) String() string {
 func (*HoldRequest) ProtoMessage() {}
 
 func (x *HoldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[73]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6242,7 +6310,7 @@ func (x *HoldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
 func (*HoldRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{73}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *HoldRequest) GetSnapshot() uint64 {
@@ -6282,7 +6350,7 @@ type HoldResponse struct {
 
 func (x *HoldResponse) Reset() {
 	*x = HoldResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6294,7 +6362,7 @@ func (x *HoldResponse) String() string {
 func (*HoldResponse) ProtoMessage() {}
 
 func (x *HoldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[74]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6307,7 +6375,7 @@ func (x *HoldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldResponse.ProtoReflect.Descriptor instead.
 func (*HoldResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{74}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *HoldResponse) GetAt() *Moment {
@@ -6328,7 +6396,7 @@ type NodeMark struct {
 
 func (x *NodeMark) Reset() {
 	*x = NodeMark{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6340,7 +6408,7 @@ func (x *NodeMark) String() string {
 func (*NodeMark) ProtoMessage() {}
 
 func (x *NodeMark) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[75]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6353,7 +6421,7 @@ func (x *NodeMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMark.ProtoReflect.Descriptor instead.
 func (*NodeMark) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{75}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *NodeMark) GetSnapshot() uint64 {
@@ -6380,7 +6448,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[76]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6392,7 +6460,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[76]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6405,7 +6473,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{76}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReleaseRequest) GetSnapshot() uint64 {
@@ -6433,7 +6501,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[77]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6445,7 +6513,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[77]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6458,7 +6526,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{77}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ReleaseResponse) GetLineage() uint32 {
@@ -6492,7 +6560,7 @@ type CloseSnapshotRequest struct {
 
 func (x *CloseSnapshotRequest) Reset() {
 	*x = CloseSnapshotRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[78]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6504,7 +6572,7 @@ func (x *CloseSnapshotRequest) String() string {
 func (*CloseSnapshotRequest) ProtoMessage() {}
 
 func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[78]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6517,7 +6585,7 @@ func (x *CloseSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{78}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CloseSnapshotRequest) GetMark() *NodeMark {
@@ -6542,7 +6610,7 @@ type CloseSnapshotResponse struct {
 
 func (x *CloseSnapshotResponse) Reset() {
 	*x = CloseSnapshotResponse{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[79]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6554,7 +6622,7 @@ func (x *CloseSnapshotResponse) String() string {
 func (*CloseSnapshotResponse) ProtoMessage() {}
 
 func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[79]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6567,7 +6635,7 @@ func (x *CloseSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloseSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*CloseSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{79}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{80}
 }
 
 type ReportRequest struct {
@@ -6593,7 +6661,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[80]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6605,7 +6673,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[80]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6618,7 +6686,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{80}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReportRequest) GetKeyspace() string {
@@ -6743,7 +6811,7 @@ type Rows struct {
 
 func (x *Rows) Reset() {
 	*x = Rows{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[81]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6755,7 +6823,7 @@ func (x *Rows) String() string {
 func (*Rows) ProtoMessage() {}
 
 func (x *Rows) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[81]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6768,7 +6836,7 @@ func (x *Rows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rows.ProtoReflect.Descriptor instead.
 func (*Rows) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{81}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Rows) GetKeyspace() string {
@@ -6857,7 +6925,7 @@ type Report struct {
 
 func (x *Report) Reset() {
 	*x = Report{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[82]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6869,7 +6937,7 @@ func (x *Report) String() string {
 func (*Report) ProtoMessage() {}
 
 func (x *Report) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[82]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6882,7 +6950,7 @@ func (x *Report) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Report.ProtoReflect.Descriptor instead.
 func (*Report) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{82}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Report) GetLacksDivision() bool {
@@ -7005,7 +7073,7 @@ type LoggedChange struct {
 
 func (x *LoggedChange) Reset() {
 	*x = LoggedChange{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[83]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7017,7 +7085,7 @@ func (x *LoggedChange) String() string {
 func (*LoggedChange) ProtoMessage() {}
 
 func (x *LoggedChange) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[83]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7030,7 +7098,7 @@ func (x *LoggedChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoggedChange.ProtoReflect.Descriptor instead.
 func (*LoggedChange) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{83}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LoggedChange) GetKey() string {
@@ -7099,7 +7167,7 @@ type LoggedVersion struct {
 
 func (x *LoggedVersion) Reset() {
 	*x = LoggedVersion{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[84]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7111,7 +7179,7 @@ func (x *LoggedVersion) String() string {
 func (*LoggedVersion) ProtoMessage() {}
 
 func (x *LoggedVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[84]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7124,7 +7192,7 @@ func (x *LoggedVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoggedVersion.ProtoReflect.Descriptor instead.
 func (*LoggedVersion) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{84}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *LoggedVersion) GetSum() uint64 {
@@ -7203,7 +7271,7 @@ type LockedVersion struct {
 
 func (x *LockedVersion) Reset() {
 	*x = LockedVersion{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[85]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7215,7 +7283,7 @@ func (x *LockedVersion) String() string {
 func (*LockedVersion) ProtoMessage() {}
 
 func (x *LockedVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[85]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7228,7 +7296,7 @@ func (x *LockedVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockedVersion.ProtoReflect.Descriptor instead.
 func (*LockedVersion) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{85}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *LockedVersion) GetKey() string {
@@ -7280,7 +7348,7 @@ type ExpiredVersion struct {
 
 func (x *ExpiredVersion) Reset() {
 	*x = ExpiredVersion{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[86]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7292,7 +7360,7 @@ func (x *ExpiredVersion) String() string {
 func (*ExpiredVersion) ProtoMessage() {}
 
 func (x *ExpiredVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[86]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7305,7 +7373,7 @@ func (x *ExpiredVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpiredVersion.ProtoReflect.Descriptor instead.
 func (*ExpiredVersion) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{86}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ExpiredVersion) GetKey() string {
@@ -7360,7 +7428,7 @@ type DoubtRequest struct {
 
 func (x *DoubtRequest) Reset() {
 	*x = DoubtRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[87]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7372,7 +7440,7 @@ func (x *DoubtRequest) String() string {
 func (*DoubtRequest) ProtoMessage() {}
 
 func (x *DoubtRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[87]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7385,7 +7453,7 @@ func (x *DoubtRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoubtRequest.ProtoReflect.Descriptor instead.
 func (*DoubtRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{87}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DoubtRequest) GetKeyspace() string {
@@ -7414,7 +7482,7 @@ type WalkRequest struct {
 
 func (x *WalkRequest) Reset() {
 	*x = WalkRequest{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[88]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7426,7 +7494,7 @@ func (x *WalkRequest) String() string {
 func (*WalkRequest) ProtoMessage() {}
 
 func (x *WalkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[88]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7439,7 +7507,7 @@ func (x *WalkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WalkRequest.ProtoReflect.Descriptor instead.
 func (*WalkRequest) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{88}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *WalkRequest) GetSnapshot() uint64 {
@@ -7490,7 +7558,7 @@ type Walk struct {
 
 func (x *Walk) Reset() {
 	*x = Walk{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[89]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7570,7 @@ func (x *Walk) String() string {
 func (*Walk) ProtoMessage() {}
 
 func (x *Walk) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[89]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7583,7 @@ func (x *Walk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Walk.ProtoReflect.Descriptor instead.
 func (*Walk) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{89}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Walk) GetSelection() *Selection {
@@ -7636,7 +7704,7 @@ type Selection struct {
 
 func (x *Selection) Reset() {
 	*x = Selection{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[90]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7648,7 +7716,7 @@ func (x *Selection) String() string {
 func (*Selection) ProtoMessage() {}
 
 func (x *Selection) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[90]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7661,7 +7729,7 @@ func (x *Selection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Selection.ProtoReflect.Descriptor instead.
 func (*Selection) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{90}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Selection) GetDocuments() bool {
@@ -7874,7 +7942,7 @@ type Walked struct {
 
 func (x *Walked) Reset() {
 	*x = Walked{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[91]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +7954,7 @@ func (x *Walked) String() string {
 func (*Walked) ProtoMessage() {}
 
 func (x *Walked) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[91]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +7967,7 @@ func (x *Walked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Walked.ProtoReflect.Descriptor instead.
 func (*Walked) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{91}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Walked) GetSnapshot() uint64 {
@@ -8061,7 +8129,7 @@ type Match struct {
 
 func (x *Match) Reset() {
 	*x = Match{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[92]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8073,7 +8141,7 @@ func (x *Match) String() string {
 func (*Match) ProtoMessage() {}
 
 func (x *Match) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[92]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8086,7 +8154,7 @@ func (x *Match) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Match.ProtoReflect.Descriptor instead.
 func (*Match) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{92}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Match) GetName() []byte {
@@ -8177,7 +8245,7 @@ type MatchClock struct {
 
 func (x *MatchClock) Reset() {
 	*x = MatchClock{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[93]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8189,7 +8257,7 @@ func (x *MatchClock) String() string {
 func (*MatchClock) ProtoMessage() {}
 
 func (x *MatchClock) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[93]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8202,7 +8270,7 @@ func (x *MatchClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MatchClock.ProtoReflect.Descriptor instead.
 func (*MatchClock) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{93}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *MatchClock) GetId() string {
@@ -8240,7 +8308,7 @@ type GroupPart struct {
 
 func (x *GroupPart) Reset() {
 	*x = GroupPart{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[94]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8252,7 +8320,7 @@ func (x *GroupPart) String() string {
 func (*GroupPart) ProtoMessage() {}
 
 func (x *GroupPart) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[94]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8265,7 +8333,7 @@ func (x *GroupPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupPart.ProtoReflect.Descriptor instead.
 func (*GroupPart) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{94}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *GroupPart) GetTerms() []byte {
@@ -8320,7 +8388,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_internal_storagepb_storage_proto_msgTypes[95]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8400,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_storagepb_storage_proto_msgTypes[95]
+	mi := &file_internal_storagepb_storage_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8413,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{95}
+	return file_internal_storagepb_storage_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Fault) GetKind() uint32 {
@@ -8581,11 +8649,16 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\ttransient\x18\x03 \x01(\x03R\ttransient\x12\x16\n" +
 	"\x06leases\x18\x04 \x01(\x03R\x06leases\x12!\n" +
 	"\fended_leases\x18\x05 \x01(\x03R\vendedLeases\x12\x18\n" +
-	"\astamped\x18\x06 \x01(\x03R\astamped\"&\n" +
+	"\astamped\x18\x06 \x01(\x03R\astamped\"@\n" +
 	"\fStripRequest\x12\x16\n" +
-	"\x06before\x18\x01 \x01(\x10R\x06before\"#\n" +
+	"\x06before\x18\x01 \x01(\x10R\x06before\x12\x18\n" +
+	"\asettled\x18\x02 \x03(\x06R\asettled\"f\n" +
 	"\rStripResponse\x12\x12\n" +
-	"\x04more\x18\x01 \x01(\bR\x04more\"N\n" +
+	"\x04more\x18\x01 \x01(\bR\x04more\x12A\n" +
+	"\tunsettled\x18\x02 \x03(\v2#.pairdb.storage.v1.UnsettledVersionR\tunsettled\"k\n" +
+	"\x10UnsettledVersion\x12\x1a\n" +
+	"\bkeyspace\x18\x01 \x01(\tR\bkeyspace\x12;\n" +
+	"\aversion\x18\x02 \x01(\v2!.pairdb.storage.v1.ExpiredVersionR\aversion\"N\n" +
 	"\bPosition\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\x06R\x05token\x12\x1a\n" +
 	"\bkeyspace\x18\x02 \x01(\tR\bkeyspace\x12\x10\n" +
@@ -9207,7 +9280,7 @@ func file_internal_storagepb_storage_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_storagepb_storage_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
+var file_internal_storagepb_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 97)
 var file_internal_storagepb_storage_proto_goTypes = []any{
 	(Kind)(0),                     // 0: pairdb.storage.v1.Kind
 	(Intent)(0),                   // 1: pairdb.storage.v1.Intent
@@ -9240,75 +9313,76 @@ var file_internal_storagepb_storage_proto_goTypes = []any{
 	(*Overhead)(nil),              // 28: pairdb.storage.v1.Overhead
 	(*StripRequest)(nil),          // 29: pairdb.storage.v1.StripRequest
 	(*StripResponse)(nil),         // 30: pairdb.storage.v1.StripResponse
-	(*Position)(nil),              // 31: pairdb.storage.v1.Position
-	(*ScanRequest)(nil),           // 32: pairdb.storage.v1.ScanRequest
-	(*Moment)(nil),                // 33: pairdb.storage.v1.Moment
-	(*Span)(nil),                  // 34: pairdb.storage.v1.Span
-	(*ScanResponse)(nil),          // 35: pairdb.storage.v1.ScanResponse
-	(*Check)(nil),                 // 36: pairdb.storage.v1.Check
-	(*RowReport)(nil),             // 37: pairdb.storage.v1.RowReport
-	(*MarkedKey)(nil),             // 38: pairdb.storage.v1.MarkedKey
-	(*HideRequest)(nil),           // 39: pairdb.storage.v1.HideRequest
-	(*HideResponse)(nil),          // 40: pairdb.storage.v1.HideResponse
-	(*Journal)(nil),               // 41: pairdb.storage.v1.Journal
-	(*BriefItems)(nil),            // 42: pairdb.storage.v1.BriefItems
-	(*ScanItem)(nil),              // 43: pairdb.storage.v1.ScanItem
-	(*Lease)(nil),                 // 44: pairdb.storage.v1.Lease
-	(*ChecksumsRequest)(nil),      // 45: pairdb.storage.v1.ChecksumsRequest
-	(*ChecksumsResponse)(nil),     // 46: pairdb.storage.v1.ChecksumsResponse
-	(*SpanChecksums)(nil),         // 47: pairdb.storage.v1.SpanChecksums
-	(*TopologyStamp)(nil),         // 48: pairdb.storage.v1.TopologyStamp
-	(*TenantRecord)(nil),          // 49: pairdb.storage.v1.TenantRecord
-	(*RestoreState)(nil),          // 50: pairdb.storage.v1.RestoreState
-	(*UndonePeriod)(nil),          // 51: pairdb.storage.v1.UndonePeriod
-	(*CatalogRequest)(nil),        // 52: pairdb.storage.v1.CatalogRequest
-	(*CatalogResponse)(nil),       // 53: pairdb.storage.v1.CatalogResponse
-	(*LowWaterMark)(nil),          // 54: pairdb.storage.v1.LowWaterMark
-	(*FloorsRequest)(nil),         // 55: pairdb.storage.v1.FloorsRequest
-	(*FloorsResponse)(nil),        // 56: pairdb.storage.v1.FloorsResponse
-	(*AdvanceRequest)(nil),        // 57: pairdb.storage.v1.AdvanceRequest
-	(*AdvanceResponse)(nil),       // 58: pairdb.storage.v1.AdvanceResponse
-	(*ChangesRequest)(nil),        // 59: pairdb.storage.v1.ChangesRequest
-	(*PollsRequest)(nil),          // 60: pairdb.storage.v1.PollsRequest
-	(*Poll)(nil),                  // 61: pairdb.storage.v1.Poll
-	(*PollsResponse)(nil),         // 62: pairdb.storage.v1.PollsResponse
-	(*PollResult)(nil),            // 63: pairdb.storage.v1.PollResult
-	(*ChangesResponse)(nil),       // 64: pairdb.storage.v1.ChangesResponse
-	(*KeyChange)(nil),             // 65: pairdb.storage.v1.KeyChange
-	(*OpenPromisesRequest)(nil),   // 66: pairdb.storage.v1.OpenPromisesRequest
-	(*OpenPromisesResponse)(nil),  // 67: pairdb.storage.v1.OpenPromisesResponse
-	(*PromisedKeys)(nil),          // 68: pairdb.storage.v1.PromisedKeys
-	(*ClearRequest)(nil),          // 69: pairdb.storage.v1.ClearRequest
-	(*ClearResponse)(nil),         // 70: pairdb.storage.v1.ClearResponse
-	(*PruneRequest)(nil),          // 71: pairdb.storage.v1.PruneRequest
-	(*PruneResponse)(nil),         // 72: pairdb.storage.v1.PruneResponse
-	(*DiscardRequest)(nil),        // 73: pairdb.storage.v1.DiscardRequest
-	(*DiscardResponse)(nil),       // 74: pairdb.storage.v1.DiscardResponse
-	(*ForgetRequest)(nil),         // 75: pairdb.storage.v1.ForgetRequest
-	(*ForgetResponse)(nil),        // 76: pairdb.storage.v1.ForgetResponse
-	(*HoldRequest)(nil),           // 77: pairdb.storage.v1.HoldRequest
-	(*HoldResponse)(nil),          // 78: pairdb.storage.v1.HoldResponse
-	(*NodeMark)(nil),              // 79: pairdb.storage.v1.NodeMark
-	(*ReleaseRequest)(nil),        // 80: pairdb.storage.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),       // 81: pairdb.storage.v1.ReleaseResponse
-	(*CloseSnapshotRequest)(nil),  // 82: pairdb.storage.v1.CloseSnapshotRequest
-	(*CloseSnapshotResponse)(nil), // 83: pairdb.storage.v1.CloseSnapshotResponse
-	(*ReportRequest)(nil),         // 84: pairdb.storage.v1.ReportRequest
-	(*Rows)(nil),                  // 85: pairdb.storage.v1.Rows
-	(*Report)(nil),                // 86: pairdb.storage.v1.Report
-	(*LoggedChange)(nil),          // 87: pairdb.storage.v1.LoggedChange
-	(*LoggedVersion)(nil),         // 88: pairdb.storage.v1.LoggedVersion
-	(*LockedVersion)(nil),         // 89: pairdb.storage.v1.LockedVersion
-	(*ExpiredVersion)(nil),        // 90: pairdb.storage.v1.ExpiredVersion
-	(*DoubtRequest)(nil),          // 91: pairdb.storage.v1.DoubtRequest
-	(*WalkRequest)(nil),           // 92: pairdb.storage.v1.WalkRequest
-	(*Walk)(nil),                  // 93: pairdb.storage.v1.Walk
-	(*Selection)(nil),             // 94: pairdb.storage.v1.Selection
-	(*Walked)(nil),                // 95: pairdb.storage.v1.Walked
-	(*Match)(nil),                 // 96: pairdb.storage.v1.Match
-	(*MatchClock)(nil),            // 97: pairdb.storage.v1.MatchClock
-	(*GroupPart)(nil),             // 98: pairdb.storage.v1.GroupPart
-	(*Fault)(nil),                 // 99: pairdb.storage.v1.Fault
+	(*UnsettledVersion)(nil),      // 31: pairdb.storage.v1.UnsettledVersion
+	(*Position)(nil),              // 32: pairdb.storage.v1.Position
+	(*ScanRequest)(nil),           // 33: pairdb.storage.v1.ScanRequest
+	(*Moment)(nil),                // 34: pairdb.storage.v1.Moment
+	(*Span)(nil),                  // 35: pairdb.storage.v1.Span
+	(*ScanResponse)(nil),          // 36: pairdb.storage.v1.ScanResponse
+	(*Check)(nil),                 // 37: pairdb.storage.v1.Check
+	(*RowReport)(nil),             // 38: pairdb.storage.v1.RowReport
+	(*MarkedKey)(nil),             // 39: pairdb.storage.v1.MarkedKey
+	(*HideRequest)(nil),           // 40: pairdb.storage.v1.HideRequest
+	(*HideResponse)(nil),          // 41: pairdb.storage.v1.HideResponse
+	(*Journal)(nil),               // 42: pairdb.storage.v1.Journal
+	(*BriefItems)(nil),            // 43: pairdb.storage.v1.BriefItems
+	(*ScanItem)(nil),              // 44: pairdb.storage.v1.ScanItem
+	(*Lease)(nil),                 // 45: pairdb.storage.v1.Lease
+	(*ChecksumsRequest)(nil),      // 46: pairdb.storage.v1.ChecksumsRequest
+	(*ChecksumsResponse)(nil),     // 47: pairdb.storage.v1.ChecksumsResponse
+	(*SpanChecksums)(nil),         // 48: pairdb.storage.v1.SpanChecksums
+	(*TopologyStamp)(nil),         // 49: pairdb.storage.v1.TopologyStamp
+	(*TenantRecord)(nil),          // 50: pairdb.storage.v1.TenantRecord
+	(*RestoreState)(nil),          // 51: pairdb.storage.v1.RestoreState
+	(*UndonePeriod)(nil),          // 52: pairdb.storage.v1.UndonePeriod
+	(*CatalogRequest)(nil),        // 53: pairdb.storage.v1.CatalogRequest
+	(*CatalogResponse)(nil),       // 54: pairdb.storage.v1.CatalogResponse
+	(*LowWaterMark)(nil),          // 55: pairdb.storage.v1.LowWaterMark
+	(*FloorsRequest)(nil),         // 56: pairdb.storage.v1.FloorsRequest
+	(*FloorsResponse)(nil),        // 57: pairdb.storage.v1.FloorsResponse
+	(*AdvanceRequest)(nil),        // 58: pairdb.storage.v1.AdvanceRequest
+	(*AdvanceResponse)(nil),       // 59: pairdb.storage.v1.AdvanceResponse
+	(*ChangesRequest)(nil),        // 60: pairdb.storage.v1.ChangesRequest
+	(*PollsRequest)(nil),          // 61: pairdb.storage.v1.PollsRequest
+	(*Poll)(nil),                  // 62: pairdb.storage.v1.Poll
+	(*PollsResponse)(nil),         // 63: pairdb.storage.v1.PollsResponse
+	(*PollResult)(nil),            // 64: pairdb.storage.v1.PollResult
+	(*ChangesResponse)(nil),       // 65: pairdb.storage.v1.ChangesResponse
+	(*KeyChange)(nil),             // 66: pairdb.storage.v1.KeyChange
+	(*OpenPromisesRequest)(nil),   // 67: pairdb.storage.v1.OpenPromisesRequest
+	(*OpenPromisesResponse)(nil),  // 68: pairdb.storage.v1.OpenPromisesResponse
+	(*PromisedKeys)(nil),          // 69: pairdb.storage.v1.PromisedKeys
+	(*ClearRequest)(nil),          // 70: pairdb.storage.v1.ClearRequest
+	(*ClearResponse)(nil),         // 71: pairdb.storage.v1.ClearResponse
+	(*PruneRequest)(nil),          // 72: pairdb.storage.v1.PruneRequest
+	(*PruneResponse)(nil),         // 73: pairdb.storage.v1.PruneResponse
+	(*DiscardRequest)(nil),        // 74: pairdb.storage.v1.DiscardRequest
+	(*DiscardResponse)(nil),       // 75: pairdb.storage.v1.DiscardResponse
+	(*ForgetRequest)(nil),         // 76: pairdb.storage.v1.ForgetRequest
+	(*ForgetResponse)(nil),        // 77: pairdb.storage.v1.ForgetResponse
+	(*HoldRequest)(nil),           // 78: pairdb.storage.v1.HoldRequest
+	(*HoldResponse)(nil),          // 79: pairdb.storage.v1.HoldResponse
+	(*NodeMark)(nil),              // 80: pairdb.storage.v1.NodeMark
+	(*ReleaseRequest)(nil),        // 81: pairdb.storage.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),       // 82: pairdb.storage.v1.ReleaseResponse
+	(*CloseSnapshotRequest)(nil),  // 83: pairdb.storage.v1.CloseSnapshotRequest
+	(*CloseSnapshotResponse)(nil), // 84: pairdb.storage.v1.CloseSnapshotResponse
+	(*ReportRequest)(nil),         // 85: pairdb.storage.v1.ReportRequest
+	(*Rows)(nil),                  // 86: pairdb.storage.v1.Rows
+	(*Report)(nil),                // 87: pairdb.storage.v1.Report
+	(*LoggedChange)(nil),          // 88: pairdb.storage.v1.LoggedChange
+	(*LoggedVersion)(nil),         // 89: pairdb.storage.v1.LoggedVersion
+	(*LockedVersion)(nil),         // 90: pairdb.storage.v1.LockedVersion
+	(*ExpiredVersion)(nil),        // 91: pairdb.storage.v1.ExpiredVersion
+	(*DoubtRequest)(nil),          // 92: pairdb.storage.v1.DoubtRequest
+	(*WalkRequest)(nil),           // 93: pairdb.storage.v1.WalkRequest
+	(*Walk)(nil),                  // 94: pairdb.storage.v1.Walk
+	(*Selection)(nil),             // 95: pairdb.storage.v1.Selection
+	(*Walked)(nil),                // 96: pairdb.storage.v1.Walked
+	(*Match)(nil),                 // 97: pairdb.storage.v1.Match
+	(*MatchClock)(nil),            // 98: pairdb.storage.v1.MatchClock
+	(*GroupPart)(nil),             // 99: pairdb.storage.v1.GroupPart
+	(*Fault)(nil),                 // 100: pairdb.storage.v1.Fault
 }
 var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	6,   // 0: pairdb.storage.v1.ExchangeRequest.hello:type_name -> pairdb.storage.v1.CoordinatorHello
@@ -9326,133 +9400,135 @@ var file_internal_storagepb_storage_proto_depIdxs = []int32{
 	12,  // 12: pairdb.storage.v1.Reply.scan:type_name -> pairdb.storage.v1.ScanReply
 	10,  // 13: pairdb.storage.v1.Reply.reports:type_name -> pairdb.storage.v1.KeyReport
 	13,  // 14: pairdb.storage.v1.Reply.failure:type_name -> pairdb.storage.v1.Failure
-	53,  // 15: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
+	54,  // 15: pairdb.storage.v1.Reply.catalog_summary:type_name -> pairdb.storage.v1.CatalogResponse
 	13,  // 16: pairdb.storage.v1.ScanReply.failure:type_name -> pairdb.storage.v1.Failure
 	2,   // 17: pairdb.storage.v1.Failure.kinds:type_name -> pairdb.storage.v1.ErrorKind
 	14,  // 18: pairdb.storage.v1.Failure.older_disk:type_name -> pairdb.storage.v1.OlderDisk
 	15,  // 19: pairdb.storage.v1.Failure.preempted:type_name -> pairdb.storage.v1.Preempted
 	9,   // 20: pairdb.storage.v1.Failure.missing_keys:type_name -> pairdb.storage.v1.RoundKey
 	17,  // 21: pairdb.storage.v1.Version.clock:type_name -> pairdb.storage.v1.ClockEntry
-	34,  // 22: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
+	35,  // 22: pairdb.storage.v1.DescribeResponse.damaged:type_name -> pairdb.storage.v1.Span
 	20,  // 23: pairdb.storage.v1.DescribeResponse.indexes:type_name -> pairdb.storage.v1.IndexProgress
 	21,  // 24: pairdb.storage.v1.RollCallRequest.expected:type_name -> pairdb.storage.v1.Coordinators
 	21,  // 25: pairdb.storage.v1.RollCallResponse.present:type_name -> pairdb.storage.v1.Coordinators
 	28,  // 26: pairdb.storage.v1.SizesResponse.overheads:type_name -> pairdb.storage.v1.Overhead
-	31,  // 27: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
-	34,  // 28: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
-	33,  // 29: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
-	33,  // 30: pairdb.storage.v1.ScanRequest.check_since:type_name -> pairdb.storage.v1.Moment
-	84,  // 31: pairdb.storage.v1.ScanRequest.report:type_name -> pairdb.storage.v1.ReportRequest
-	91,  // 32: pairdb.storage.v1.ScanRequest.doubt:type_name -> pairdb.storage.v1.DoubtRequest
-	92,  // 33: pairdb.storage.v1.ScanRequest.walk:type_name -> pairdb.storage.v1.WalkRequest
-	43,  // 34: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
-	31,  // 35: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
-	33,  // 36: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
-	42,  // 37: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
-	41,  // 38: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
-	33,  // 39: pairdb.storage.v1.ScanResponse.newest_gap:type_name -> pairdb.storage.v1.Moment
-	38,  // 40: pairdb.storage.v1.ScanResponse.marks:type_name -> pairdb.storage.v1.MarkedKey
-	36,  // 41: pairdb.storage.v1.ScanResponse.check:type_name -> pairdb.storage.v1.Check
-	86,  // 42: pairdb.storage.v1.ScanResponse.report:type_name -> pairdb.storage.v1.Report
-	95,  // 43: pairdb.storage.v1.ScanResponse.walked:type_name -> pairdb.storage.v1.Walked
-	37,  // 44: pairdb.storage.v1.Check.changes:type_name -> pairdb.storage.v1.RowReport
-	31,  // 45: pairdb.storage.v1.MarkedKey.position:type_name -> pairdb.storage.v1.Position
-	31,  // 46: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
-	16,  // 47: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
-	44,  // 48: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
-	34,  // 49: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
-	47,  // 50: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
-	50,  // 51: pairdb.storage.v1.TenantRecord.restore:type_name -> pairdb.storage.v1.RestoreState
-	51,  // 52: pairdb.storage.v1.TenantRecord.undone:type_name -> pairdb.storage.v1.UndonePeriod
-	48,  // 53: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	49,  // 54: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	48,  // 55: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
-	49,  // 56: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
-	54,  // 57: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
-	54,  // 58: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
-	61,  // 59: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
-	59,  // 60: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
-	63,  // 61: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
-	64,  // 62: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
-	13,  // 63: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
-	65,  // 64: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
-	68,  // 65: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
-	9,   // 66: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
-	48,  // 67: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
-	34,  // 68: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
-	34,  // 69: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
-	33,  // 70: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
-	33,  // 71: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
-	79,  // 72: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
-	79,  // 73: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
-	85,  // 74: pairdb.storage.v1.ReportRequest.ranges:type_name -> pairdb.storage.v1.Rows
-	93,  // 75: pairdb.storage.v1.ReportRequest.walk:type_name -> pairdb.storage.v1.Walk
-	87,  // 76: pairdb.storage.v1.Report.changes:type_name -> pairdb.storage.v1.LoggedChange
-	89,  // 77: pairdb.storage.v1.Report.locks:type_name -> pairdb.storage.v1.LockedVersion
-	95,  // 78: pairdb.storage.v1.Report.walked:type_name -> pairdb.storage.v1.Walked
-	88,  // 79: pairdb.storage.v1.LoggedChange.before:type_name -> pairdb.storage.v1.LoggedVersion
-	88,  // 80: pairdb.storage.v1.LoggedChange.after:type_name -> pairdb.storage.v1.LoggedVersion
-	90,  // 81: pairdb.storage.v1.DoubtRequest.versions:type_name -> pairdb.storage.v1.ExpiredVersion
-	85,  // 82: pairdb.storage.v1.WalkRequest.rows:type_name -> pairdb.storage.v1.Rows
-	93,  // 83: pairdb.storage.v1.WalkRequest.walk:type_name -> pairdb.storage.v1.Walk
-	94,  // 84: pairdb.storage.v1.Walk.selection:type_name -> pairdb.storage.v1.Selection
-	96,  // 85: pairdb.storage.v1.Walked.matches:type_name -> pairdb.storage.v1.Match
-	98,  // 86: pairdb.storage.v1.Walked.groups:type_name -> pairdb.storage.v1.GroupPart
-	99,  // 87: pairdb.storage.v1.Walked.fault:type_name -> pairdb.storage.v1.Fault
-	90,  // 88: pairdb.storage.v1.Walked.expired:type_name -> pairdb.storage.v1.ExpiredVersion
-	89,  // 89: pairdb.storage.v1.Walked.locks:type_name -> pairdb.storage.v1.LockedVersion
-	97,  // 90: pairdb.storage.v1.Match.clock:type_name -> pairdb.storage.v1.MatchClock
-	4,   // 91: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
-	18,  // 92: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
-	22,  // 93: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
-	26,  // 94: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
-	29,  // 95: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
-	32,  // 96: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
-	39,  // 97: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
-	45,  // 98: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
-	52,  // 99: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
-	55,  // 100: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
-	57,  // 101: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
-	59,  // 102: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
-	60,  // 103: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
-	4,   // 104: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
-	66,  // 105: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
-	69,  // 106: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
-	71,  // 107: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
-	73,  // 108: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
-	75,  // 109: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
-	24,  // 110: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
-	77,  // 111: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
-	80,  // 112: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
-	82,  // 113: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
-	5,   // 114: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
-	19,  // 115: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
-	23,  // 116: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
-	27,  // 117: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
-	30,  // 118: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
-	35,  // 119: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
-	40,  // 120: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
-	46,  // 121: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
-	53,  // 122: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
-	56,  // 123: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
-	58,  // 124: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
-	64,  // 125: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
-	62,  // 126: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
-	5,   // 127: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
-	67,  // 128: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
-	70,  // 129: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
-	72,  // 130: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
-	74,  // 131: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
-	76,  // 132: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
-	25,  // 133: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
-	78,  // 134: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
-	81,  // 135: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
-	83,  // 136: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
-	114, // [114:137] is the sub-list for method output_type
-	91,  // [91:114] is the sub-list for method input_type
-	91,  // [91:91] is the sub-list for extension type_name
-	91,  // [91:91] is the sub-list for extension extendee
-	0,   // [0:91] is the sub-list for field type_name
+	31,  // 27: pairdb.storage.v1.StripResponse.unsettled:type_name -> pairdb.storage.v1.UnsettledVersion
+	91,  // 28: pairdb.storage.v1.UnsettledVersion.version:type_name -> pairdb.storage.v1.ExpiredVersion
+	32,  // 29: pairdb.storage.v1.ScanRequest.after:type_name -> pairdb.storage.v1.Position
+	35,  // 30: pairdb.storage.v1.ScanRequest.span:type_name -> pairdb.storage.v1.Span
+	34,  // 31: pairdb.storage.v1.ScanRequest.since:type_name -> pairdb.storage.v1.Moment
+	34,  // 32: pairdb.storage.v1.ScanRequest.check_since:type_name -> pairdb.storage.v1.Moment
+	85,  // 33: pairdb.storage.v1.ScanRequest.report:type_name -> pairdb.storage.v1.ReportRequest
+	92,  // 34: pairdb.storage.v1.ScanRequest.doubt:type_name -> pairdb.storage.v1.DoubtRequest
+	93,  // 35: pairdb.storage.v1.ScanRequest.walk:type_name -> pairdb.storage.v1.WalkRequest
+	44,  // 36: pairdb.storage.v1.ScanResponse.items:type_name -> pairdb.storage.v1.ScanItem
+	32,  // 37: pairdb.storage.v1.ScanResponse.next:type_name -> pairdb.storage.v1.Position
+	34,  // 38: pairdb.storage.v1.ScanResponse.at:type_name -> pairdb.storage.v1.Moment
+	43,  // 39: pairdb.storage.v1.ScanResponse.brief:type_name -> pairdb.storage.v1.BriefItems
+	42,  // 40: pairdb.storage.v1.ScanResponse.journal:type_name -> pairdb.storage.v1.Journal
+	34,  // 41: pairdb.storage.v1.ScanResponse.newest_gap:type_name -> pairdb.storage.v1.Moment
+	39,  // 42: pairdb.storage.v1.ScanResponse.marks:type_name -> pairdb.storage.v1.MarkedKey
+	37,  // 43: pairdb.storage.v1.ScanResponse.check:type_name -> pairdb.storage.v1.Check
+	87,  // 44: pairdb.storage.v1.ScanResponse.report:type_name -> pairdb.storage.v1.Report
+	96,  // 45: pairdb.storage.v1.ScanResponse.walked:type_name -> pairdb.storage.v1.Walked
+	38,  // 46: pairdb.storage.v1.Check.changes:type_name -> pairdb.storage.v1.RowReport
+	32,  // 47: pairdb.storage.v1.MarkedKey.position:type_name -> pairdb.storage.v1.Position
+	32,  // 48: pairdb.storage.v1.ScanItem.position:type_name -> pairdb.storage.v1.Position
+	16,  // 49: pairdb.storage.v1.ScanItem.head:type_name -> pairdb.storage.v1.Version
+	45,  // 50: pairdb.storage.v1.ScanItem.lease:type_name -> pairdb.storage.v1.Lease
+	35,  // 51: pairdb.storage.v1.ChecksumsRequest.spans:type_name -> pairdb.storage.v1.Span
+	48,  // 52: pairdb.storage.v1.ChecksumsResponse.checksums:type_name -> pairdb.storage.v1.SpanChecksums
+	51,  // 53: pairdb.storage.v1.TenantRecord.restore:type_name -> pairdb.storage.v1.RestoreState
+	52,  // 54: pairdb.storage.v1.TenantRecord.undone:type_name -> pairdb.storage.v1.UndonePeriod
+	49,  // 55: pairdb.storage.v1.CatalogRequest.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	50,  // 56: pairdb.storage.v1.CatalogRequest.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	49,  // 57: pairdb.storage.v1.CatalogResponse.stamp:type_name -> pairdb.storage.v1.TopologyStamp
+	50,  // 58: pairdb.storage.v1.CatalogResponse.tenants:type_name -> pairdb.storage.v1.TenantRecord
+	55,  // 59: pairdb.storage.v1.FloorsRequest.raise:type_name -> pairdb.storage.v1.LowWaterMark
+	55,  // 60: pairdb.storage.v1.FloorsResponse.low_water_marks:type_name -> pairdb.storage.v1.LowWaterMark
+	62,  // 61: pairdb.storage.v1.PollsRequest.polls:type_name -> pairdb.storage.v1.Poll
+	60,  // 62: pairdb.storage.v1.Poll.request:type_name -> pairdb.storage.v1.ChangesRequest
+	64,  // 63: pairdb.storage.v1.PollsResponse.results:type_name -> pairdb.storage.v1.PollResult
+	65,  // 64: pairdb.storage.v1.PollResult.response:type_name -> pairdb.storage.v1.ChangesResponse
+	13,  // 65: pairdb.storage.v1.PollResult.failure:type_name -> pairdb.storage.v1.Failure
+	66,  // 66: pairdb.storage.v1.ChangesResponse.changes:type_name -> pairdb.storage.v1.KeyChange
+	69,  // 67: pairdb.storage.v1.OpenPromisesResponse.overdue:type_name -> pairdb.storage.v1.PromisedKeys
+	9,   // 68: pairdb.storage.v1.PromisedKeys.keys:type_name -> pairdb.storage.v1.RoundKey
+	49,  // 69: pairdb.storage.v1.PruneRequest.topology:type_name -> pairdb.storage.v1.TopologyStamp
+	35,  // 70: pairdb.storage.v1.PruneRequest.spans:type_name -> pairdb.storage.v1.Span
+	35,  // 71: pairdb.storage.v1.DiscardRequest.spans:type_name -> pairdb.storage.v1.Span
+	34,  // 72: pairdb.storage.v1.HoldResponse.at:type_name -> pairdb.storage.v1.Moment
+	34,  // 73: pairdb.storage.v1.NodeMark.at:type_name -> pairdb.storage.v1.Moment
+	80,  // 74: pairdb.storage.v1.ReleaseRequest.base:type_name -> pairdb.storage.v1.NodeMark
+	80,  // 75: pairdb.storage.v1.CloseSnapshotRequest.mark:type_name -> pairdb.storage.v1.NodeMark
+	86,  // 76: pairdb.storage.v1.ReportRequest.ranges:type_name -> pairdb.storage.v1.Rows
+	94,  // 77: pairdb.storage.v1.ReportRequest.walk:type_name -> pairdb.storage.v1.Walk
+	88,  // 78: pairdb.storage.v1.Report.changes:type_name -> pairdb.storage.v1.LoggedChange
+	90,  // 79: pairdb.storage.v1.Report.locks:type_name -> pairdb.storage.v1.LockedVersion
+	96,  // 80: pairdb.storage.v1.Report.walked:type_name -> pairdb.storage.v1.Walked
+	89,  // 81: pairdb.storage.v1.LoggedChange.before:type_name -> pairdb.storage.v1.LoggedVersion
+	89,  // 82: pairdb.storage.v1.LoggedChange.after:type_name -> pairdb.storage.v1.LoggedVersion
+	91,  // 83: pairdb.storage.v1.DoubtRequest.versions:type_name -> pairdb.storage.v1.ExpiredVersion
+	86,  // 84: pairdb.storage.v1.WalkRequest.rows:type_name -> pairdb.storage.v1.Rows
+	94,  // 85: pairdb.storage.v1.WalkRequest.walk:type_name -> pairdb.storage.v1.Walk
+	95,  // 86: pairdb.storage.v1.Walk.selection:type_name -> pairdb.storage.v1.Selection
+	97,  // 87: pairdb.storage.v1.Walked.matches:type_name -> pairdb.storage.v1.Match
+	99,  // 88: pairdb.storage.v1.Walked.groups:type_name -> pairdb.storage.v1.GroupPart
+	100, // 89: pairdb.storage.v1.Walked.fault:type_name -> pairdb.storage.v1.Fault
+	91,  // 90: pairdb.storage.v1.Walked.expired:type_name -> pairdb.storage.v1.ExpiredVersion
+	90,  // 91: pairdb.storage.v1.Walked.locks:type_name -> pairdb.storage.v1.LockedVersion
+	98,  // 92: pairdb.storage.v1.Match.clock:type_name -> pairdb.storage.v1.MatchClock
+	4,   // 93: pairdb.storage.v1.StorageService.Exchange:input_type -> pairdb.storage.v1.ExchangeRequest
+	18,  // 94: pairdb.storage.v1.StorageService.Describe:input_type -> pairdb.storage.v1.DescribeRequest
+	22,  // 95: pairdb.storage.v1.StorageService.RollCall:input_type -> pairdb.storage.v1.RollCallRequest
+	26,  // 96: pairdb.storage.v1.StorageService.Sizes:input_type -> pairdb.storage.v1.SizesRequest
+	29,  // 97: pairdb.storage.v1.StorageService.Strip:input_type -> pairdb.storage.v1.StripRequest
+	33,  // 98: pairdb.storage.v1.StorageService.Scan:input_type -> pairdb.storage.v1.ScanRequest
+	40,  // 99: pairdb.storage.v1.StorageService.Hide:input_type -> pairdb.storage.v1.HideRequest
+	46,  // 100: pairdb.storage.v1.StorageService.Checksums:input_type -> pairdb.storage.v1.ChecksumsRequest
+	53,  // 101: pairdb.storage.v1.StorageService.Catalog:input_type -> pairdb.storage.v1.CatalogRequest
+	56,  // 102: pairdb.storage.v1.StorageService.Floors:input_type -> pairdb.storage.v1.FloorsRequest
+	58,  // 103: pairdb.storage.v1.StorageService.Advance:input_type -> pairdb.storage.v1.AdvanceRequest
+	60,  // 104: pairdb.storage.v1.StorageService.Changes:input_type -> pairdb.storage.v1.ChangesRequest
+	61,  // 105: pairdb.storage.v1.StorageService.Polls:input_type -> pairdb.storage.v1.PollsRequest
+	4,   // 106: pairdb.storage.v1.StorageService.LargeRound:input_type -> pairdb.storage.v1.ExchangeRequest
+	67,  // 107: pairdb.storage.v1.StorageService.OpenPromises:input_type -> pairdb.storage.v1.OpenPromisesRequest
+	70,  // 108: pairdb.storage.v1.StorageService.Clear:input_type -> pairdb.storage.v1.ClearRequest
+	72,  // 109: pairdb.storage.v1.StorageService.Prune:input_type -> pairdb.storage.v1.PruneRequest
+	74,  // 110: pairdb.storage.v1.StorageService.Discard:input_type -> pairdb.storage.v1.DiscardRequest
+	76,  // 111: pairdb.storage.v1.StorageService.Forget:input_type -> pairdb.storage.v1.ForgetRequest
+	24,  // 112: pairdb.storage.v1.StorageService.Erase:input_type -> pairdb.storage.v1.EraseRequest
+	78,  // 113: pairdb.storage.v1.StorageService.Hold:input_type -> pairdb.storage.v1.HoldRequest
+	81,  // 114: pairdb.storage.v1.StorageService.Release:input_type -> pairdb.storage.v1.ReleaseRequest
+	83,  // 115: pairdb.storage.v1.StorageService.CloseSnapshot:input_type -> pairdb.storage.v1.CloseSnapshotRequest
+	5,   // 116: pairdb.storage.v1.StorageService.Exchange:output_type -> pairdb.storage.v1.ExchangeResponse
+	19,  // 117: pairdb.storage.v1.StorageService.Describe:output_type -> pairdb.storage.v1.DescribeResponse
+	23,  // 118: pairdb.storage.v1.StorageService.RollCall:output_type -> pairdb.storage.v1.RollCallResponse
+	27,  // 119: pairdb.storage.v1.StorageService.Sizes:output_type -> pairdb.storage.v1.SizesResponse
+	30,  // 120: pairdb.storage.v1.StorageService.Strip:output_type -> pairdb.storage.v1.StripResponse
+	36,  // 121: pairdb.storage.v1.StorageService.Scan:output_type -> pairdb.storage.v1.ScanResponse
+	41,  // 122: pairdb.storage.v1.StorageService.Hide:output_type -> pairdb.storage.v1.HideResponse
+	47,  // 123: pairdb.storage.v1.StorageService.Checksums:output_type -> pairdb.storage.v1.ChecksumsResponse
+	54,  // 124: pairdb.storage.v1.StorageService.Catalog:output_type -> pairdb.storage.v1.CatalogResponse
+	57,  // 125: pairdb.storage.v1.StorageService.Floors:output_type -> pairdb.storage.v1.FloorsResponse
+	59,  // 126: pairdb.storage.v1.StorageService.Advance:output_type -> pairdb.storage.v1.AdvanceResponse
+	65,  // 127: pairdb.storage.v1.StorageService.Changes:output_type -> pairdb.storage.v1.ChangesResponse
+	63,  // 128: pairdb.storage.v1.StorageService.Polls:output_type -> pairdb.storage.v1.PollsResponse
+	5,   // 129: pairdb.storage.v1.StorageService.LargeRound:output_type -> pairdb.storage.v1.ExchangeResponse
+	68,  // 130: pairdb.storage.v1.StorageService.OpenPromises:output_type -> pairdb.storage.v1.OpenPromisesResponse
+	71,  // 131: pairdb.storage.v1.StorageService.Clear:output_type -> pairdb.storage.v1.ClearResponse
+	73,  // 132: pairdb.storage.v1.StorageService.Prune:output_type -> pairdb.storage.v1.PruneResponse
+	75,  // 133: pairdb.storage.v1.StorageService.Discard:output_type -> pairdb.storage.v1.DiscardResponse
+	77,  // 134: pairdb.storage.v1.StorageService.Forget:output_type -> pairdb.storage.v1.ForgetResponse
+	25,  // 135: pairdb.storage.v1.StorageService.Erase:output_type -> pairdb.storage.v1.EraseResponse
+	79,  // 136: pairdb.storage.v1.StorageService.Hold:output_type -> pairdb.storage.v1.HoldResponse
+	82,  // 137: pairdb.storage.v1.StorageService.Release:output_type -> pairdb.storage.v1.ReleaseResponse
+	84,  // 138: pairdb.storage.v1.StorageService.CloseSnapshot:output_type -> pairdb.storage.v1.CloseSnapshotResponse
+	116, // [116:139] is the sub-list for method output_type
+	93,  // [93:116] is the sub-list for method input_type
+	93,  // [93:93] is the sub-list for extension type_name
+	93,  // [93:93] is the sub-list for extension extendee
+	0,   // [0:93] is the sub-list for field type_name
 }
 
 func init() { file_internal_storagepb_storage_proto_init() }
@@ -9460,14 +9536,14 @@ func file_internal_storagepb_storage_proto_init() {
 	if File_internal_storagepb_storage_proto != nil {
 		return
 	}
-	file_internal_storagepb_storage_proto_msgTypes[48].OneofWrappers = []any{}
+	file_internal_storagepb_storage_proto_msgTypes[49].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_storagepb_storage_proto_rawDesc), len(file_internal_storagepb_storage_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   96,
+			NumMessages:   97,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
