@@ -176,7 +176,7 @@ type LoggedVersion struct {
 	Sum       uint64 // Sum is the VersionChecksum.
 	Timestamp int64
 	Value     uint64 // Value is the result of ValueID.
-	Lock      uint64 // Lock is a hash of Lock.ID, or 0.
+	Lock      uint64 // Lock is the result of LockID.
 	Expires   int64
 	Valued    bool // Valued is Head.HasValue.
 	Stripped  bool
@@ -196,12 +196,18 @@ func LogVersion(key string, h *Head) LoggedVersion {
 		Sum: VersionChecksum(key, h), Timestamp: h.Timestamp, Value: ValueID(h), Expires: h.Expires,
 		Valued: h.HasValue(), Stripped: h.Stripped,
 	}
-	if h.Lock != nil {
-		hash := fnv.New64a()
-		_, _ = hash.Write(h.Lock.ID[:]) // A hash never fails.
-		v.Lock = hash.Sum64() | 1
-	}
+	v.Lock = LockID(h.Lock)
 	return v
+}
+
+// LockID returns a hash of Lock.ID, or 0 for nil.
+func LockID(l *Lock) uint64 {
+	if l == nil {
+		return 0
+	}
+	hash := fnv.New64a()
+	_, _ = hash.Write(l.ID[:]) // A hash never fails.
+	return hash.Sum64() | 1
 }
 
 // ValueID returns a hash of Head.Change, which a lock or a new ballot leaves as it is. It is 0 for a key that has never

@@ -145,9 +145,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 	keys.Records = c.Idempotency
 	keys.Nested = false
 	c.KV = kv.New(state, hints, keys)
-	scanner := rangescan.Scanner{Cluster: state, Keys: c.KV}
-	locks.Scan = scanner.Scan
-	locks.EndClaims = scanner.EndClaims
+	locks.NewSpanReader = c.newSpanReader
 	c.Locks = txn.New(c.KV, locks)
 	c.Queries = &query.Runner{Cluster: state, Executor: c.KV, Settle: c.Locks.SettleUpTo}
 	c.Indexes = query.Indexes{Cluster: state, IdempotencyTTL: o.IdempotencyTTL}
@@ -170,7 +168,7 @@ func New(ctx context.Context, o Options) (*Coordinator, error) {
 		Handoff: hints, RepairInterval: o.RepairInterval, CopyRate: o.CopyRate,
 	})
 	c.Queries.Readings = &reading.Service{
-		Cluster: state, Keys: c.KV, Settle: c.Locks.Settle, RepairTenant: c.Repairs.RepairTenant,
+		Cluster: state, Keys: c.KV, Settle: c.Locks.SettleUpTo, RepairTenant: c.Repairs.RepairTenant,
 		WriteTimeout: o.WriteTimeout, Claims: &c.Queries.Claims,
 	}
 	c.Unique = &unique.Declarer{
@@ -272,6 +270,15 @@ func (c *Coordinator) Keys(ctx context.Context, m coord.Meter, req coord.KeysReq
 		return c.Queries.Keys(ctx, m, req)
 	}
 	return c.KV.Keys(ctx, m, req, c.Locks)
+}
+
+// newSpanReader is txn.Options.NewSpanReader.
+func (c *Coordinator) newSpanReader(m coord.Meter, tenant string, r coord.RangeAccess, ranges int) coord.SpanReader {
+	if c.Cluster.View().Topology.ClusterVersion() < coord.ClusterVersion9 {
+		scanner := rangescan.Scanner{Cluster: c.Cluster, Keys: c.KV}
+		return &rangescan.Reader{Scanner: scanner, Meter: m, Tenant: tenant, Access: r, OtherRanges: ranges - 1}
+	}
+	return c.Queries.NewSpanReader(m, tenant, r)
 }
 
 // ReadsTogether reports whether Keys can serve the reads of named keys at a level, and so show one moment.

@@ -135,13 +135,13 @@ func (p *Panel) Trip() (trip time.Duration) {
 }
 
 // Patience returns for how long a short request waits for the members before it turns to other nodes.
-func (p *Panel) Patience() time.Duration {
+func (p *Panel) Patience(least time.Duration) time.Duration {
 	// If even the fastest node is slow, the cause is load, and asking more nodes would add to that.
 	usual := p.Members[0].pages.Waited()
 	for _, m := range p.Members[1:] {
 		usual = min(usual, m.pages.Waited())
 	}
-	return max(2*usual, protocol.RequestStragglerWait/8)
+	return max(2*usual, least)
 }
 
 // NotePage remembers how long the node has taken for a client's page.

@@ -40,6 +40,11 @@
 //     transaction may just have found the value live. Values that expire meanwhile stay live. But storing such an
 //     expiry touches, or differing clocks could show both orders.
 //
+// # Transactions (transaction.go)
+//
+//  14. A check lengthens the windows of all nodes, and tests again. If the try is then final, its result has held from
+//     its moment until the check.
+//
 // # Why it is safe
 //
 // A version that all asked replicas have held is committed. Every later committed one is in one of their logs. So

@@ -12,7 +12,7 @@ func (t *Try) Locked() []coord.LockedVersion { return t.locks }
 // meetLocks applies rule 10 to some locked versions.
 func (t *Try) meetLocks(locks []coord.LockedVersion) {
 	for _, l := range locks {
-		if t.mayGetRow(l.Key, l.Part) {
+		if l.Lock != t.own && t.mayGetRow(l.Key, l.Part) {
 			t.locks = append(t.locks, l)
 		}
 	}

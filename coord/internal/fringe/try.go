@@ -51,6 +51,8 @@ type Setup struct {
 	At, Passed int64
 	// Ignores, unless nil, reports whether the result would be the same whatever happens to a key.
 	Ignores func(key string) bool
+	// EndsLater is set if the first range has no rows until Try.EndAt says where its walks have ended.
+	EndsLater bool
 }
 
 // Try is the state machine of one attempt at a reading. Only one goroutine may use it.
@@ -59,6 +61,8 @@ type Try struct {
 	stage Stage
 	// ends has the last row of each part whose first range ends early.
 	ends map[coord.Part]string
+	last string // last is the last row of all parts, or empty.
+	own  uint64 // own is the lock of the reading's transaction, or 0.
 
 	fringe map[string][]*coord.LoggedChange
 	// later has the changes that were fetched only for their unlocks.
@@ -81,7 +85,7 @@ func Open(s Setup, witnesses []Witness) *Try {
 			return t
 		}
 		if w.Walked.Complete && !w.Walked.Ended {
-			t.endAt(w.Executes, w.Walked.Last)
+			t.endEarly(w.Executes, w.Walked.Last)
 		}
 	}
 
@@ -91,7 +95,7 @@ func Open(s Setup, witnesses []Witness) *Try {
 		t.stage = Unexplained
 	case !t.passEnded(witnesses) || t.touches():
 		t.stage = Touched
-	case slices.ContainsFunc(witnesses, func(w Witness) bool { return w.MoreLocks }):
+	case !s.EndsLater && hasMoreLocks(witnesses):
 		t.stage = Touched
 	default:
 		t.meetFringe() // An expiry that is stored in the fringe must not pass for an old one.
@@ -104,7 +108,11 @@ func Open(s Setup, witnesses []Witness) *Try {
 	return t
 }
 
-func (t *Try) endAt(parts []coord.Part, last string) {
+func hasMoreLocks(witnesses []Witness) bool {
+	return slices.ContainsFunc(witnesses, func(w Witness) bool { return w.MoreLocks })
+}
+
+func (t *Try) endEarly(parts []coord.Part, last string) {
 	if t.ends == nil {
 		t.ends = map[coord.Part]string{}
 	}
@@ -140,6 +148,9 @@ func (t *Try) Extend(named coord.Rows, locks []coord.LockedVersion, expired []co
 // Fetched takes what each node has changed since its last report, or after Extend since its first. complete is false
 // if a log has forgotten some of that.
 func (t *Try) Fetched(changes [][]coord.LoggedChange, complete bool) {
+	if t.stage.Void() {
+		return
+	}
 	if !complete {
 		t.stage = Forgotten
 		return
@@ -259,6 +270,6 @@ func (t *Try) isNamed(key string) bool {
 
 // reaches reports whether the first range of a part goes as far as a row.
 func (t *Try) reaches(name string, part coord.Part) bool {
-	end, endsEarly := t.ends[part]
-	return !endsEarly || name == end || (name < end) != t.Reverse
+	isWithin := func(end string) bool { return end == "" || name == end || (name < end) != t.Reverse }
+	return !t.EndsLater && isWithin(t.ends[part]) && isWithin(t.last)
 }

@@ -49,6 +49,8 @@
 // A later update could find the value live too, if its clock is behind. So until all clocks have passed the expiry, an
 // operation runs the round as well, and proposes a version that is expired by every clock (coord.Version.Ended).
 //
+// A read that needs such a round first yields to older claims on its key (read_yield.go).
+//
 // Otherwise a read responds after one round trip. The ballots of reads are never undecided, or the reads of one key
 // would keep each other busy.
 //

@@ -31,6 +31,7 @@ type Read struct {
 	headOnly    bool
 
 	readPass
+	yield     yield
 	rereads   int          // rereads counts the restarts after a Paxos promise had blocked the write-back.
 	preempted coord.Ballot // preempted is the last version whose write-back a Paxos promise has blocked.
 	proposer  *proposer    // proposer is nil unless the read continues with rounds of Paxos.
@@ -44,6 +45,7 @@ type Read struct {
 type readPass struct {
 	stage    readStage
 	began    Instant
+	resumeAt Instant
 	inFlight int // inFlight counts the calls to replicas that have not returned, except those of Paxos rounds.
 
 	readTimers
@@ -82,6 +84,7 @@ const (
 	readAsking readStage = iota
 	readFetching
 	readWritingBack
+	readYielding   // The read pauses until resumeAt, and then begins again.
 	readContending // The read's proposer runs rounds of Paxos.
 	readResponded
 )
@@ -106,6 +109,10 @@ type ReadOptions struct {
 	// Priority asks requests that began later to leave the key alone. The asked replicas remember it for PriorityFor.
 	Priority    coord.Priority
 	PriorityFor time.Duration
+	// A read that must store an expiry first yields to the claims of requests that began before Since, unless it is
+	// Urgent. If Since is 0, it is when the read first meets a claim.
+	Since  coord.Since
+	Urgent bool
 	// At is the time against which the read checks expiry. If At is zero, the read uses the time at which it began.
 	At time.Time
 }
@@ -129,6 +136,7 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 	}
 	r.priority = options.Priority
 	r.priorityFor = options.PriorityFor
+	r.yield = yield{since: options.Since, refused: options.Urgent}
 	if !options.At.IsZero() {
 		r.wall = options.At
 	}
@@ -460,6 +468,9 @@ func (r *Read) settle(now Instant, fx *Effects) {
 		r.respond(fx)
 		r.askRest(fx)
 
+	case r.mayBeExtended() && r.mustYield(now):
+		r.beginYield(now)
+
 	case r.mayBeExtended():
 		// If the read reported the expiry now, an update could bring the value back afterwards.
 		r.beginPaxos(0, now, fx)
@@ -603,6 +614,8 @@ func (r *Read) WakeAt() Instant {
 		return Never
 	case r.stage == readContending:
 		return r.proposer.wakeAt()
+	case r.stage == readYielding:
+		return r.resumeAt
 	case r.outdated:
 		return r.deadline
 	case r.retry.waits():
@@ -618,6 +631,10 @@ func (r *Read) Wake(now Instant, fx *Effects) {
 	case r.stage == readContending:
 		r.proposer.wake(now, fx)
 		r.concludePaxos(fx)
+	case r.stage == readYielding:
+		if now >= r.resumeAt {
+			r.Restart(now, fx)
+		}
 	case now >= r.deadline:
 		r.expire(fx)
 	case r.outdated: // A replica knows a newer ring, so the read does nothing until it is restarted with that ring.

@@ -1,4 +1,4 @@
-// Package rangescan reads ranges of keys for transactions.
+// Package rangescan reads ranges of keys for transactions, before coord.ClusterVersion9.
 //
 // The invariant: a scan is a quorum read of every name in its span, including names that were never written. The span
 // is the range up to its last wanted live key. Each name is read at some moment during the scan, and two scans that
@@ -209,26 +209,6 @@ func (s *scan) shouldRestart(order coord.Order, next *coord.Position) bool {
 	return s.restartedAt == nil || order.Compare(*next, *s.restartedAt) > 0
 }
 
-// EndClaims asks the nodes to forget the claims that the scans of a transaction have made. since is the start time of
-// the transaction. Failures are ignored, because claims also expire.
-func (x Scanner) EndClaims(ctx context.Context, tenant string, since coord.Since, ranges []*coord.RangeAccess) {
-	ctx, cancel := context.WithTimeout(ctx, protocol.RequestStragglerWait)
-	defer cancel()
-	view, t, err := x.Cluster.Tenants.Await(ctx, tenant, time.Time{})
-	if err != nil {
-		return
-	}
-
-	var scanned []*cluster.Peer
-	for _, r := range ranges {
-		scanned = cluster.Union(scanned, x.Cluster.ScanForClient(coord.Free{}, view, t, r.CommonPrefix()).Nodes)
-	}
-	end := func(ctx context.Context, p *cluster.Peer) (coord.Done, error) {
-		return cluster.Ask(ctx, view, p, coord.EndClaimsRequest{Keyspace: t.Keyspace, Transaction: since})
-	}
-	cluster.AskInBackground(ctx, scanned, cluster.AtLeast(0), end)
-}
-
 func (s *scan) firstPage() coord.ListRequest {
 	page := coord.ListRequest{
 		Span: ring.Everything(), Order: coord.ByName, Prefix: s.Prefix, Start: s.Start, End: s.End, Brief: true,
@@ -429,7 +409,7 @@ func (s *scan) keep(e *coord.Entry, value []byte, fetched bool) {
 // read replaces the state of an entry by the result of a quorum read. If fetch is set, the value is read too, and the
 // caller has taken room for e.Size.
 func (s *scan) read(ctx context.Context, e *coord.Entry, fetch bool) error {
-	options := protocol.ReadOptions{At: s.At, HeadOnly: !fetch}
+	options := protocol.ReadOptions{At: s.At, HeadOnly: !fetch, Urgent: true}
 	req := coord.ReadRequest{Tenant: s.Tenant, Key: e.Key, Level: coord.Quorum}
 	result, err := s.Keys.Read(ctx, s.meter, req, options)
 	if err != nil && !errors.Is(err, coord.ErrKeyNotFound) {

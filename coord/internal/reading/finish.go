@@ -41,25 +41,25 @@ func (g *Reading) Finish(ctx context.Context) error {
 	return nil
 }
 
-// advance takes the steps that the try needs, until it is final or void.
+// advance takes the steps that the try needs, until it is final or void. A transaction takes the last ones itself.
 func (g *Reading) advance(ctx context.Context) error {
 	var wait lockWait
 	for {
 		var err error
-		switch g.try.Stage() {
-		case fringe.Final:
+		switch stage := g.try.Stage(); {
+		case stage == fringe.Doubting:
+			err = g.askForDoubts(ctx)
+		case stage == fringe.Storing:
+			err = g.storeExpiries(ctx)
+		case stage.Void():
+			return g.tryAgain(ctx)
+		case stage == fringe.Final || g.ForTransaction:
 			g.hideDead()
 			return nil
-		case fringe.Doubting:
-			err = g.askForDoubts(ctx)
-		case fringe.Storing:
-			err = g.storeExpiries(ctx)
-		case fringe.Checking:
+		case stage == fringe.Checking:
 			err = g.fetch(ctx)
-		case fringe.Awaiting:
-			err = g.awaitLocks(ctx, &wait)
 		default:
-			return g.tryAgain(ctx)
+			err = g.awaitLocks(ctx, &wait)
 		}
 		if err != nil {
 			return err
@@ -75,22 +75,27 @@ func (g *Reading) tryAgain(ctx context.Context) error {
 			g.reader.remedy.lengthen(2 * w.Took)
 			return ErrTryAgain
 		}
-		if w.MoreLocks {
+		if w.MoreLocks && !g.ForTransaction {
 			// If their coordinator has died, only reads end these locks.
 			if err := g.settleLocks(ctx, w.Locks, readsAtOnce); err != nil {
 				return err
 			}
 		}
 	}
-	g.pauseOrClaim(ctx)
+	if !g.ForTransaction {
+		g.pauseOrClaim(ctx)
+	}
 	return ErrTryAgain
 }
 
 // fetch gives the try what each node has changed since its last report.
 func (g *Reading) fetch(ctx context.Context) error {
+	return g.fetchUnder(ctx, g.reader.claimFor(ctx, g.Tenant.Keyspace, g.nodes))
+}
+
+func (g *Reading) fetchUnder(ctx context.Context, claim coord.Claim) error {
 	r := g.reader
 	r.rounds++
-	claim := r.claimFor(ctx, g.Tenant.Keyspace, g.nodes)
 	ask := func(ctx context.Context, node *cluster.Peer) (coord.Report, error) {
 		i := slices.Index(g.nodes, node)
 		req := g.report
@@ -101,7 +106,7 @@ func (g *Reading) fetch(ctx context.Context) error {
 		req.Claim = claim
 		return g.askForReport(ctx, &g.panel.Members[i], req)
 	}
-	reports, errs := cluster.AskPanel(ctx, g.panel, g.nodes, protocol.RequestStragglerWait<<r.silences, ask)
+	reports, errs := cluster.AskPanel(ctx, g.panel, g.nodes, g.patience(protocol.RequestStragglerWait)<<r.silences, ask)
 	if err := g.failure(ctx, g.nodes, errs, neverWalked); err != nil {
 		return err
 	}
@@ -160,21 +165,29 @@ func (g *Reading) settleLocks(ctx context.Context, locks []coord.LockedVersion, 
 		keys[i] = locks[(i+1)*len(locks)/len(keys)-1].Key
 	}
 	slices.Sort(keys)
-	_, err := g.settle(ctx, slices.Compact(keys))
-	return err
-}
+	keys = slices.Compact(keys)
 
-// settle returns the heads that quorum reads find.
-func (g *Reading) settle(ctx context.Context, keys []string) ([]coord.KeyVersion, error) {
 	r := g.reader
 	if err := r.Payer.PayReads(ctx, len(keys), !r.Claiming()); err != nil {
-		return nil, err
+		return err
 	}
 	found := make([]coord.KeyVersion, len(keys))
 	for i, key := range keys {
 		found[i] = coord.KeyVersion{Key: key, Undecided: true}
 	}
-	return found, r.Settle(ctx, r.Meter, g.Tenant.ID, found, true)
+	const maxValue = 1
+	_, err := r.Settle(ctx, r.Meter, g.Tenant.ID, found, maxValue)
+	return err
+}
+
+// read returns the heads that quorum reads find, at the tenant's cost. It waits for no lock.
+func (g *Reading) read(ctx context.Context, keys []string) ([]coord.KeyVersion, error) {
+	r := g.reader
+	if err := r.Payer.PayReads(ctx, len(keys), !r.Claiming()); err != nil {
+		return nil, err
+	}
+	options := protocol.ReadOptions{Since: r.claim.Transaction, Urgent: g.ForTransaction}
+	return r.readHeads(ctx, r.Meter, g.Tenant.ID, keys, options)
 }
 
 // storeExpiries reads some of the keys whose expiries are unsettled.
@@ -187,7 +200,7 @@ func (g *Reading) storeExpiries(ctx context.Context) error {
 	for i := range keys {
 		keys[i] = expired[i].Key
 	}
-	found, err := g.settle(ctx, keys)
+	found, err := g.read(ctx, keys)
 	if err == nil {
 		g.try.Stored(found)
 	}

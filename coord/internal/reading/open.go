@@ -30,6 +30,8 @@ type Request struct {
 	Extensible []string
 	// Walk is the first budget of each executor. The reading sets its times and its parts.
 	Walk coord.Walk
+	// ForTransaction makes a reading that never waits for a lock (transaction.go).
+	ForTransaction bool
 }
 
 // Reading is one try, and its snapshots. Only one goroutine may use it, and must call Close.
@@ -101,6 +103,7 @@ func (r *Reader) Open(ctx context.Context, req Request) (*Reading, error) {
 	}
 	setup := fringe.Setup{Ranges: req.Ranges, Reverse: req.Reverse, At: walk.At, Passed: walk.Passed}
 	setup.Ignores = g.provenFolders()
+	setup.EndsLater = req.ForTransaction
 	g.try = fringe.Open(setup, g.witnesses)
 	r.notBefore = g.try.At
 	return g, nil
@@ -178,7 +181,7 @@ func (g *Reading) prepareReports() {
 func (g *Reading) askAll(ctx context.Context, claim coord.Claim) error {
 	r := g.reader
 	r.rounds++
-	patience := g.panel.Patience()
+	patience := g.patience(protocol.RequestStragglerWait / 8)
 	if g.Walk.Budget.Names > coord.ShortWalkNames || g.report.Narrow {
 		patience = max(patience, protocol.RequestStragglerWait/2)
 	}
@@ -207,6 +210,14 @@ func (g *Reading) askAll(ctx context.Context, claim coord.Claim) error {
 		g.note(&g.panel.Members[i], &g.witnesses[i], errs[i])
 	}
 	return g.failure(ctx, g.nodes, errs, g.executes)
+}
+
+// patience returns how long a round waits for a node that can be spared. A transaction holds locks, and so waits less.
+func (g *Reading) patience(least time.Duration) time.Duration {
+	if g.ForTransaction {
+		least = protocol.RequestStragglerWait / 32
+	}
+	return g.panel.Patience(least)
 }
 
 // askForReport sends a request to one member, with its part of any named keys.
@@ -327,11 +338,12 @@ func (g *Reading) provenFolders() func(key string) bool {
 	}
 }
 
-// Close releases the snapshots in the background.
+// Close releases the snapshots in the background. A transaction may still check the reading.
 func (g *Reading) Close(ctx context.Context) {
 	for _, e := range g.Executors {
 		if id := e.First.Snapshot; id != 0 {
 			go g.reader.tell(context.WithoutCancel(ctx), e.member.Peer, coord.EndWalkRequest{Snapshot: id})
 		}
+		*e.First = coord.Walked{}
 	}
 }

@@ -38,8 +38,8 @@ var ErrTryAgain = errors.New("the reading must begin again")
 type Service struct {
 	Cluster *cluster.Cluster
 	Keys    *kv.Executor
-	// Settle gives each undecided key the version that a quorum read finds, after waiting for any lock.
-	Settle func(ctx context.Context, m coord.Meter, tenant string, keys []coord.KeyVersion, headOnly bool) error
+	// Settle is txn.Manager.SettleUpTo, which reads keys at quorum after waiting for their locks.
+	Settle func(ctx context.Context, m coord.Meter, tenant string, keys []coord.KeyVersion, maxValue int) ([]bool, error)
 	// RepairTenant compares the replicas of a tenant by their hash trees.
 	RepairTenant func(ctx context.Context, tenant string) error
 	// WriteTimeout limits a round. Closing a tenant waits that long, so no snapshot is opened afterwards.
@@ -71,6 +71,8 @@ type Reader struct {
 	// notBefore is the latest time at which a try has had to judge expiries.
 	notBefore int64
 	claim     claim
+	claimed   []*cluster.Peer // claimed has the nodes that know a transaction's claim on keyspace.
+	keyspace  string
 	remedy    remedy
 
 	// These fields are those of a cluster.PanelRequest.

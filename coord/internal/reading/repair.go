@@ -134,34 +134,48 @@ func (g *Reading) repair(ctx context.Context, keys []string) error {
 }
 
 // repairKeys reads keys from all of their replicas, which writes the highest version to those that lack it.
-func (s *Service) repairKeys(ctx context.Context, m coord.Meter, tenant string, keys []string) (err error) {
+func (s *Service) repairKeys(ctx context.Context, m coord.Meter, tenant string, keys []string) error {
 	for some := range slices.Chunk(keys, readsAtOnce) {
-		results := make(repairResults, len(some))
-		for _, key := range some {
-			options := protocol.ReadOptions{Mode: protocol.ModeRepair, HeadOnly: true, Transfer: new(protocol.Transfer)}
-			s.Keys.StartTransfer(ctx, m, tenant, key, options, results)
-		}
-		for range some {
-			select {
-			case failure := <-results:
-				err = cmp.Or(err, failure)
-			case <-ctx.Done():
-				return cluster.AbandonError(ctx)
-			}
-		}
-		if err != nil {
+		if _, err := s.readHeads(ctx, m, tenant, some, protocol.ReadOptions{Mode: protocol.ModeRepair}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// repairResults is the coord.Waiter of some reads, and has room for the error of each.
-type repairResults chan error
+// readHeads reads some keys at quorum, all at once, and waits for no lock.
+func (s *Service) readHeads(
+	ctx context.Context, m coord.Meter, tenant string, keys []string, options protocol.ReadOptions,
+) (found []coord.KeyVersion, err error) {
+	results := make(readResults, len(keys))
+	transfers := make([]protocol.Transfer, len(keys))
+	options.HeadOnly = true
+	for i, key := range keys {
+		transfers[i].Awaited = options.Mode == protocol.ModeRead
+		options.Transfer = &transfers[i]
+		s.Keys.StartTransfer(ctx, m, tenant, key, options, results)
+	}
+	for range keys {
+		select {
+		case failure := <-results:
+			err = cmp.Or(err, failure)
+		case <-ctx.Done():
+			return nil, cluster.AbandonError(ctx)
+		}
+	}
 
-func (repairResults) Written(coord.WriteResult, error) {}
+	for i, key := range keys {
+		found = append(found, coord.KeyVersion{Key: key, Version: transfers[i].Version})
+	}
+	return found, err
+}
 
-func (r repairResults) Found(_ coord.ReadResult, err error) {
+// readResults is the coord.Waiter of some reads, and has room for the error of each.
+type readResults chan error
+
+func (readResults) Written(coord.WriteResult, error) {}
+
+func (r readResults) Found(_ coord.ReadResult, err error) {
 	if errors.Is(err, coord.ErrKeyNotFound) {
 		err = nil
 	}

@@ -83,12 +83,10 @@ func (b *batch) endClaims() {
 	}
 
 	m := b.m
-	if b.claims.ranges && len(b.ranges) > 0 {
-		var claimed []*coord.RangeAccess
+	if b.claims.ranges {
 		for _, s := range b.ranges {
-			claimed = append(claimed, new(*s.access)) // The client's request may end before the claims.
+			m.background(func() { s.reader.EndClaims(m.life, b.since) })
 		}
-		m.background(func() { m.options.EndClaims(m.life, b.tenant, b.since, claimed) })
 	}
 
 	// A short claim on a key is not worth a further read.

@@ -225,6 +225,7 @@ func (b *batch) startRead(k *key, deadline time.Time, options protocol.ReadOptio
 		b.claims.unlocked.put(k.name, false) // No unlock will end this claim, so it is left to endClaims.
 	}
 
+	options.Urgent = true // The batch may hold locks.
 	req := coord.ReadRequest{Tenant: b.tenant, Key: k.name, Level: coord.Quorum, Deadline: deadline}
 	b.m.store.StartRead(b.queue.ctx, k.meter, req, options, &finder{k, to})
 }
@@ -302,19 +303,18 @@ func tokenOf(lease *coord.State) int64 {
 	return held.Token
 }
 
-// present returns the time, which is no earlier than the expiry of any value that the batch has found expired.
-func (b *batch) present() time.Time {
+// notBefore returns a time, or the expiry of a value that the batch has found expired, if that is later.
+func (b *batch) notBefore(now time.Time) time.Time {
 	ended := int64(0)
 	for _, k := range b.keys {
 		ended = max(ended, k.state.EndedAhead)
 	}
 	for _, s := range b.ranges {
 		if s.span != nil {
-			ended = max(ended, s.span.EndedAhead())
+			ended = max(ended, s.span.From)
 		}
 	}
 
-	now := b.m.options.Wall()
 	if ended > now.UnixNano() {
 		return time.Unix(0, ended)
 	}
@@ -329,9 +329,22 @@ func (b *batch) present() time.Time {
 // A stored expiry may be later than now. The time then advances, so that all earlier expiries count too. It does so
 // only once, or values that expire one after another would fail every check. That is enough, because no value that the
 // first check has found live was reported as expired before the transaction had all its keys.
+//
+// If a value in a span has expired by now, all ranges are read again. The transaction has all its keys meanwhile, and
+// so can take place at the time of those spans, however many values expire before the check.
 func (b *batch) checkAt(now time.Time) (time.Time, error) {
 	defer func() { b.repeatsCheck = false }()
 	for {
+		if b.ranges.endBy(now) {
+			b.repeatsCheck = false
+			b.ranges.forget()
+			if err := b.scanDuring(protocol.ReadOptions{At: now}, noKeys); err != nil || len(b.members) == 0 {
+				return now, err
+			}
+			now = b.notBefore(now)
+			continue
+		}
+
 		err := b.check(now)
 		passed := err == nil && b.complete() && b.ranges.confirmed()
 		if !passed || b.foundExpiry == 0 {
@@ -341,6 +354,8 @@ func (b *batch) checkAt(now time.Time) (time.Time, error) {
 		b.repeatsCheck = true
 	}
 }
+
+func noKeys() error { return nil }
 
 // check reads the versions of the keys, the ranges and the transaction record again, and checks expiry at now.
 // Changed keys must be locked or read anew. If the record shows that the transaction was aborted, the attempt ends.

@@ -74,8 +74,10 @@
 //
 // # Ranges and leases
 //
-// The collect and the check scan each range (package rangescan). There are no range locks: a key that appears after the
-// check comes after the transaction. The deletion of a range locks the keys that it has found, and checks again.
+// The collect opens a reading of each range, and the check asks the nodes' logs whether anything in it has changed
+// since (coord.SpanReader). So all ranges hold at the check, although each has its own snapshot. There are no range
+// locks: a key that appears after the check comes after the transaction. A lock in a range blocks as one on a key does.
+// The deletion of a range locks the keys that it has found, and checks again.
 // A lease is a key that is only read, and whose check compares the fencing token instead of the version.
 //
 // The lock of a key that was never written needs a version to carry it. If the transaction does not write the key, that

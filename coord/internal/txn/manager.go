@@ -10,7 +10,6 @@ import (
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/cluster"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/internal/receipt"
 	"github.com/pairdb/coordinator/coord/workers"
 )
@@ -41,7 +40,7 @@ type Store interface {
 	Home(tenant string) (cluster.Home, cluster.HomeState)
 }
 
-// Options configures a Manager. All fields are required, except for Scan and EndClaims if it runs no transactions.
+// Options configures a Manager. All fields are required, except for NewSpanReader if it meets no ranges.
 type Options struct {
 	// AdmitStamp rejects a stamp that the cluster cannot honour.
 	AdmitStamp func(coord.Stamp) error
@@ -60,10 +59,8 @@ type Options struct {
 	ClusterVersion func() coord.ClusterVersion
 	// Permit is cluster.Tenants.AwaitPermit.
 	Permit func(ctx context.Context, id string, level coord.Level, due time.Time) (cluster.Permit, error)
-	// Scan is rangescan.Scanner.Scan.
-	Scan func(context.Context, coord.Meter, rangescan.Request) (*rangescan.Span, error)
-	// EndClaims is rangescan.Scanner.EndClaims.
-	EndClaims func(ctx context.Context, tenant string, since coord.Since, ranges []*coord.RangeAccess)
+	// NewSpanReader returns the reader of one of a transaction's ranges, which are so many.
+	NewSpanReader func(m coord.Meter, tenant string, access coord.RangeAccess, ranges int) coord.SpanReader
 	// Placeholder is gc.Placeholders.Add.
 	Placeholder func(tenant, key string)
 	// Conflict is hotkey.Tracker.Conflict.

@@ -6,23 +6,22 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/pairdb/coordinator/coord"
 	"github.com/pairdb/coordinator/coord/internal/protocol"
-	"github.com/pairdb/coordinator/coord/internal/rangescan"
 	"github.com/pairdb/coordinator/coord/panics"
 )
 
 // scannedRange is a range of a batch's only member.
 type scannedRange struct {
-	access    *coord.RangeAccess
-	limit     int             // limit is the number of live keys to scan, and at least access.Limit.
-	span      *rangescan.Span // span is the result of the last scan, or nil.
-	blocker   coord.Since     // blocker is the start time of the oldest other transaction with a lock in span, or 0.
-	confirmed bool            // confirmed is set if the last two scans agree, and have met no such lock.
-	expired   int64           // expired is the latest expiry between them, if they agree.
+	access  *coord.RangeAccess
+	reader  coord.SpanReader
+	limit   int         // limit is the number of live keys to scan, and at least access.Limit.
+	span    *coord.Span // span is the result of the last scan, or nil.
+	blocker coord.Since // blocker is the start time of the oldest other transaction with a lock in span, or 0.
 	// tooLarge is the limit that a scan has exceeded. Only a function that reads the range fails, so that a retry still
 	// gets its stored response.
 	tooLarge error
@@ -31,9 +30,10 @@ type scannedRange struct {
 // ranges are the ranges of a batch.
 type ranges []*scannedRange
 
-func rangesOf(tx *member) (all ranges) {
+func (q *queue) rangesOf(tx *member) (all ranges) {
 	for _, access := range tx.Ranges {
-		all = append(all, &scannedRange{access: access, limit: access.Limit})
+		reader := q.m.options.NewSpanReader(tx.meter, q.tenant, *access, len(tx.Ranges))
+		all = append(all, &scannedRange{access: access, reader: reader, limit: access.Limit})
 	}
 	return all
 }
@@ -45,7 +45,22 @@ func (all ranges) collected() bool {
 
 // confirmed reports whether every range has passed the last check.
 func (all ranges) confirmed() bool {
-	return !slices.ContainsFunc(all, func(s *scannedRange) bool { return !s.confirmed && s.tooLarge == nil })
+	isOpen := func(s *scannedRange) bool { return s.tooLarge == nil && (s.span == nil || !s.span.Confirmed) }
+	return !slices.ContainsFunc(all, isOpen)
+}
+
+// endBy reports whether a value in a span expires by a time.
+func (all ranges) endBy(now time.Time) bool {
+	return slices.ContainsFunc(all, func(s *scannedRange) bool {
+		return s.span != nil && s.span.Until != 0 && s.span.Until <= now.UnixNano()
+	})
+}
+
+// forget makes the next scans begin anew.
+func (all ranges) forget() {
+	for _, s := range all {
+		s.span = nil
+	}
 }
 
 // scanDuring scans all ranges while onKeys works on the batch's keys. Each scan is compared with the previous one, so
@@ -70,27 +85,32 @@ func (b *batch) scanDuring(options protocol.ReadOptions, onKeys func() error) er
 		if s.tooLarge != nil {
 			continue // A function that reads this range fails, so no result depends on its keys.
 		}
-		req := rangescan.Request{
-			Tenant: b.tenant, RangeAccess: *s.access, ReadOptions: options, Previous: s.span, Grown: size.grow,
-			OtherRanges: len(b.ranges) - 1, KeepsLive: b.repeatsCheck,
+		req := coord.SpanRequest{
+			Limit: s.limit, Anew: s.span == nil, At: options.At, KeepsLive: b.repeatsCheck, Own: b.ownLock(),
+			Claim: coord.Claim{Transaction: options.Priority.Since, For: options.PriorityFor}, Grown: size.grow,
 		}
-		req.Limit = s.limit
-		scans.Go(panics.Guard(func() error { return s.take(b.m.options.Scan(ctx, tx.meter, req)) }))
+		scans.Go(panics.Guard(func() error { return s.take(s.reader.Read(ctx, req)) }))
 	}
 
 	keysErr := onKeys()
 	scanErr := scans.Wait() // The scans write to b.ranges, so they must end even if onKeys has failed.
-	b.m.count(&b.m.stats.ScannedNames, size.names)
 	if scanErr != nil {
 		return scanErr // A failed scan cancels the others, so the ranges are incomplete.
 	}
 
 	// The scans are valid even if onKeys has failed. Another transaction's lock in a range makes the batch wait.
 	for _, s := range b.ranges {
-		b.observeRangeLocks(tx.meter, s)
-		b.foundExpiry = max(b.foundExpiry, s.expired)
+		b.observeSpan(tx.meter, s)
 	}
 	return keysErr
+}
+
+// ownLock returns the lock of the current attempt, or nil.
+func (b *batch) ownLock() *coord.Lock {
+	if b.attempt.record == nil {
+		return nil
+	}
+	return b.attempt.record.lock
 }
 
 // whileAlive returns a context that also ends with the member.
@@ -107,15 +127,9 @@ func (tx *member) whileAlive(parent context.Context) (context.Context, context.C
 }
 
 // take records the result of a scan.
-func (s *scannedRange) take(span *rangescan.Span, err error) error {
-	s.confirmed = err == nil && s.blocker == 0 && span.Confirms(s.span)
-	s.expired = 0
-	if s.confirmed {
-		s.expired = span.ExpiredSince(s.span)
-	}
+func (s *scannedRange) take(span *coord.Span, err error) error {
 	s.span = span
 	s.blocker = 0
-
 	if errors.Is(err, coord.ErrTransactionLimit) {
 		s.tooLarge = err
 		return nil
@@ -123,18 +137,16 @@ func (s *scannedRange) take(span *rangescan.Span, err error) error {
 	return err
 }
 
-// observeRangeLocks records the locks of other transactions in a span. A lock on an absent key counts too, or two
-// transactions could both find the range empty, and both add a key.
-func (b *batch) observeRangeLocks(meter coord.Meter, s *scannedRange) {
+// observeSpan records the locks of other transactions in a span, and any expiry that the scan has found.
+func (b *batch) observeSpan(meter coord.Meter, s *scannedRange) {
 	if s.span == nil {
 		return
 	}
-	for _, e := range s.span.Entries {
-		if e.Lock != nil && !b.owns(e.Lock) {
-			s.confirmed = false
-			s.blocker = older(s.blocker, e.Lock.Since)
-			b.m.Follow(meter, b.tenant, e.Key, e.Lock.ID)
-		}
+	b.m.count(&b.m.stats.ScannedNames, s.span.Visited)
+	b.foundExpiry = max(b.foundExpiry, s.span.Expired)
+	for _, l := range s.span.Locks {
+		s.blocker = older(s.blocker, l.Since)
+		b.m.Follow(meter, b.tenant, l.Key, l.ID)
 	}
 }
 
@@ -194,8 +206,8 @@ func (all ranges) scan(access *coord.RangeAccess, o *outcome) iter.Seq[*coord.En
 
 // lengthen makes the next scans read twice as many keys.
 func (all ranges) lengthen() {
+	all.forget()
 	for _, s := range all {
-		s.span = nil
 		s.limit *= 2
 	}
 }

@@ -144,12 +144,12 @@ func (m *Manager) Settle(
 	return err
 }
 
-// SettleUpTo is like Settle, but omits the values above maxValue bytes.
+// SettleUpTo is like Settle, but omits the values above maxValue bytes, and yields to no claim, which may be its own.
 // omitted[i] is set if keys[i] lacks its value.
 func (m *Manager) SettleUpTo(
 	ctx context.Context, meter coord.Meter, tenant string, keys []coord.KeyVersion, maxValue int,
 ) (omitted []bool, err error) {
-	return m.settle(ctx, meter, tenant, keys, protocol.ReadOptions{MaxValue: maxValue})
+	return m.settle(ctx, meter, tenant, keys, protocol.ReadOptions{MaxValue: maxValue, Urgent: true})
 }
 
 func (m *Manager) settle(

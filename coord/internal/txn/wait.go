@@ -240,7 +240,7 @@ func (p *poller) beginPoll(trip, pause time.Duration) protocol.ReadOptions {
 	p.followed.unpolled = false
 
 	// The claim must outlast the pause, so that the next poll renews it in time.
-	options := protocol.ReadOptions{HeadOnly: true, PriorityFor: (claimTrips-1)*trip + pause}
+	options := protocol.ReadOptions{HeadOnly: true, Urgent: true, PriorityFor: (claimTrips-1)*trip + pause}
 	for request := range p.waiters {
 		if time.Since(request.began) >= graceTrips*trip {
 			options.Priority = options.Priority.Older(coord.Priority{Since: request.since})

@@ -382,7 +382,7 @@ func TestRangescan_TenKeysTakeTwoShortScansOnceTheDeadNamesAreHidden(t *testing.
 		expect(c, "scans that need an RPC", cost.longScans.Load(), 0)
 		expect(c, "scans", cost.scans.Load(), 2*2)
 		expect(c, "names", cost.names.Load(), 2*2*10)
-	}}.run(t)
+	}}.merged().run(t)
 }
 
 func TestRangescan_HiddenNamesDoNotCountForTheLimit(t *testing.T) {
@@ -406,6 +406,21 @@ func TestRangescan_HiddenNamesDoNotCountForTheLimit(t *testing.T) {
 		}
 		_, err = c.Engine().Transactions.Transact(c.Context(), coord.Free{}, cluster.OnRanges(nil, nil, tenths...))
 		expectError(c, "with several ranges, after a restart", err, nil)
+	}}.merged().run(t)
+}
+
+func TestRangescan_DeadNamesCostOnlyTheFirstReading(t *testing.T) {
+	scenario{steadyCluster(), func(c *cluster.Cluster) {
+		fillQueue(c, 3000)
+		scanned := func() uint64 {
+			before := c.Commits().ScannedNames
+			jobs, err := readJobs(c)
+			c.Must(err)
+			expect(c, "jobs", jobs, 10)
+			return c.Commits().ScannedNames - before
+		}
+		expect(c, "names of the first range", scanned(), 3010)
+		expect(c, "names of the second", scanned(), 10)
 	}}.run(t)
 }
 
@@ -424,7 +439,7 @@ func TestRangescan_RangeStopsReportingToANodeThatHidesLittle(t *testing.T) {
 		_, err := readJobs(c)
 		c.Must(err)
 		expect(c, "reports, with that of the last check", reports.Load(), 3)
-	}}.run(t)
+	}}.merged().run(t)
 }
 
 // No claim stops an expiry, so the gap would grow between any two scans.
@@ -450,5 +465,5 @@ var rangeOutlastsExpiries = scenario{singleNode(), func(c *cluster.Cluster) {
 }}
 
 func TestRangescan_RangeGetsThroughWhileListingsHideExpiringKeys(t *testing.T) {
-	rangeOutlastsExpiries.run(t)
+	rangeOutlastsExpiries.runBothWays(t)
 }

@@ -104,6 +104,7 @@ var notAboutLocks = slices.Concat(
 // meetingLocks names those of notAboutLocks that need a lock all the same.
 var meetingLocks = []string{
 	"a scan waits for the lock of an absent key",
+	"a scan waits for the lock of an absent key" + beforeUpgrade,
 	"a scan ends the transaction of a dead coordinator",
 	withStamps + "a late unlock fences the retries",
 }

@@ -33,7 +33,28 @@ func booking(key string) coord.TransactionRequest {
 	return cluster.OnRanges(values{key: "booked"}, func(found values) bool { return len(found) > 0 }, folder(1))
 }
 
-var rangeScenarios = []scenario{
+var rangeScenarios = slices.Concat(
+	anyRangeScenarios, withReadings(spanScenarios), readingScenarios, withScans(spanScenarios), withScans(scanScenarios))
+
+// withScans returns some scenarios in a cluster that has not finished its upgrade, and so compares scans of its ranges.
+func withScans(scenarios []scenario) []scenario {
+	scenarios = slices.Clone(scenarios)
+	for i := range scenarios {
+		scenarios[i].name += beforeUpgrade
+	}
+	return scenarios
+}
+
+// withReadings returns some scenarios without their bugs, which are planted in package rangescan.
+func withReadings(scenarios []scenario) []scenario {
+	scenarios = slices.Clone(scenarios)
+	for i := range scenarios {
+		scenarios[i].finds = nil
+	}
+	return scenarios
+}
+
+var spanScenarios = []scenario{
 	{"a scan finds what one node has missed", finds(mutant.ScansFew, mutant.LongestPage), func(w *world) {
 		w.b.Route(w.Node("n1")).Set(cluster.Rejected)
 		for i := range 8 {
@@ -77,6 +98,21 @@ var rangeScenarios = []scenario{
 		found, _ := w.a.read("d/1", coord.All, time.Second)
 		expect(w, "the value after the listing", string(found.Value), listed["d/1"])
 	}},
+	{
+		"a scan waits for the lock of an absent key", finds(mutant.SkipsLockedAbsent, mutant.LockIsPlaceholder),
+		func(w *world) {
+			var second func() values
+			w.a.mustTransact(afterCheck(booking("d/a"), func() {
+				second = start(w, func() values { return w.b.mustTransact(booking("d/b")) })
+				time.Sleep(moment)
+			}))
+			second()
+			w.expectValues(values{"d/a": "booked", "d/b": ""})
+		},
+	},
+}
+
+var scanScenarios = []scenario{
 	{"dead keys and short values need no reads", nil, func(w *world) {
 		w.Must(w.b.write("d/1", "a", moment))
 		w.b.put("d/2", "")
@@ -108,18 +144,9 @@ var rangeScenarios = []scenario{
 			})
 		})
 	}},
-	{
-		"a scan waits for the lock of an absent key", finds(mutant.SkipsLockedAbsent, mutant.LockIsPlaceholder),
-		func(w *world) {
-			var second func() values
-			w.a.mustTransact(afterCheck(booking("d/a"), func() {
-				second = start(w, func() values { return w.b.mustTransact(booking("d/b")) })
-				time.Sleep(moment)
-			}))
-			second()
-			w.expectValues(values{"d/a": "booked", "d/b": ""})
-		},
-	},
+}
+
+var anyRangeScenarios = []scenario{
 	{"a scan ends the transaction of a dead coordinator", nil, func(w *world) {
 		w.dieAfterCommit(booking("d/a"))
 		expect(w, "the folder", fmt.Sprint(w.b.list(folder(everything))), "map[d/a:booked]")
@@ -308,6 +335,8 @@ func (r tapped) Ask(ctx context.Context, h coord.Header, req coord.NodeRequest) 
 	switch req := req.(type) {
 	case coord.ClaimRangeRequest:
 		r.tap.claimingScans.Add(1)
+	case coord.ReportRequest:
+		return r.report(ctx, h, req)
 	case coord.CatalogSummaryRequest:
 		if last, ok := r.tap.catalogs.Load(r.Replica); ok && r.tap.ignorant.Load() {
 			response := last.(coord.CatalogResponse)

@@ -25,6 +25,7 @@ type tap struct {
 
 	scanTime      atomic.Int64 // scanTime is the time.Duration that each scan by name takes.
 	claimingScans atomic.Int64
+	onReport      atomic.Pointer[func(coord.ReportRequest)]
 }
 
 type rule struct {

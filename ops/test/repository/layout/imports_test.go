@@ -38,7 +38,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/prune", knowledge},
 		{"coord/internal/promises", knowledge},
 		{"coord/internal/rebalance", knowledge + " coord/internal/kv coord/internal/ownership coord/internal/prune"},
-		{"coord/internal/gc", knowledge + " coord/internal/prune coord/internal/receipt"},
+		{"coord/internal/gc", knowledge + " coord/internal/kv coord/internal/prune coord/internal/receipt"},
 		{"coord/internal/horizon", knowledge},
 		{"coord/internal/kv", knowledge + " coord/internal/handoff"},
 		{"coord/internal/moment", knowledge},
@@ -46,7 +46,7 @@ func TestArrowsPointOneWay(t *testing.T) {
 		{"coord/internal/reading", knowledge + " coord/internal/kv coord/internal/fringe"},
 		{"coord/internal/query", knowledge + " coord/internal/kv coord/internal/moment coord/internal/reading"},
 		{"coord/internal/rangescan", knowledge},
-		{"coord/internal/txn", knowledge + " coord/internal/receipt coord/internal/rangescan"},
+		{"coord/internal/txn", knowledge + " coord/internal/receipt"},
 		{"coord/internal/unique", knowledge + " coord/internal/query coord/internal/txn"},
 		{"coord/internal/write", knowledge + " coord/internal/kv coord/internal/txn coord/internal/unique" +
 			" coord/internal/receipt coord/internal/response coord/internal/storename"},
