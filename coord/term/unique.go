@@ -86,14 +86,6 @@ func IsValue(joined string) bool {
 	return true
 }
 
-// Equalities returns the filter that passes the documents for which Document.Join of some fields has a result.
-func Equalities(fields []string, joined string) (filter Filter) {
-	for i, term := range split(joined) {
-		filter = append(filter, Condition{Field: fields[i], Operator: "=", Terms: []coord.Interval{WithPrefix(term)}})
-	}
-	return filter
-}
-
 // split is the inverse of joining terms.
 func split(joined string) (terms []string) {
 	for joined != "" {

@@ -37,8 +37,7 @@ func (q *query) mergeEntries(
 	entries.members.CanFallBack = hasty
 	p.source = entries
 	p.keepInReserve(reserve, v, tenant)
-	// The search of a unique index needs no rounds, because its guard does that work.
-	p.reading = q.reader.Begin(ctx, entries.members, tenant, q.onlyPlan == nil)
+	p.reading = q.reader.Begin(ctx, entries.members, tenant, !q.seeksMisfit())
 	return p, p.reading.Finish(ctx, p)
 }
 
@@ -46,9 +45,7 @@ func (p *page) newIndexScan(v *cluster.View, tenant *coord.Tenant) *indexScan {
 	s := &indexScan{page: p, tenant: tenant, members: p.Cluster.ScanForClient(p.budget.meter, v, tenant, p.Prefix)}
 	id := p.plan.index.ID()
 	s.members.Ask = func(ctx context.Context, peer *cluster.Peer, req coord.ListRequest) (coord.ScanPage, error) {
-		entries, err := cluster.Ask(ctx, v, peer, coord.IndexRequest{
-			ListRequest: req, Index: id, Fixed: p.plan.fixed, SkipsLocks: p.skipsLocks,
-		})
+		entries, err := cluster.Ask(ctx, v, peer, coord.IndexRequest{ListRequest: req, Index: id, Fixed: p.plan.fixed})
 		if entries.HasMarks {
 			p.hasMarks.Store(true)
 		}
@@ -121,8 +118,8 @@ func (s *indexScan) askNodes(ctx context.Context, req coord.ListRequest) ([]clus
 		var locked []string
 		switch {
 		case err == nil:
-			shown := s.newEvidence(responses)
-			locked = lockedKeys(shown.unplaced())
+			shown := newEvidence(s.members.View, s.tenant, s.order(), responses)
+			locked = lockedKeys(s.unplaced(shown))
 			if len(locked) <= maxReadsAtOnce || s.lockWaits >= optionalLockWaits {
 				return responses, shown, nil
 			}

@@ -119,8 +119,12 @@ func (q *query) rowsOf(tenant *coord.Tenant, plan *plan) coord.Rows {
 
 	rows.Start = q.names.Start
 	rows.End = q.names.End
-	rows.Keys = slices.Grow(rows.Keys, len(q.names.Keys))
-	for _, key := range q.names.Keys {
+	keys := q.names.Keys
+	if len(keys) == 0 && q.names.SelectsOneKey() {
+		keys = []string{q.Prefix} // The reading then needs only that key's replicas, and no repair of other keys.
+	}
+	rows.Keys = slices.Grow(rows.Keys, len(keys))
+	for _, key := range keys {
 		inDatabase := q.names.Database == coord.AllDatabases || q.names.Database == keyname.Database(key)
 		if inDatabase && !coord.IsInternalKey(key) && strings.HasPrefix(key, q.Prefix) {
 			rows.Keys = append(rows.Keys, coord.Position{Token: tenant.Token(key), Key: key})

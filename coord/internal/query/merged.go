@@ -9,11 +9,8 @@ import (
 
 // A merged page needs no reading. A majority sends its entries or names, and package moment makes the result show one
 // moment. These files have it: page, result, entries, scan, opaque_keys, reads, probe, ranking, groups, measures, runs,
-// summary and misfits. A page is merged
-//
-//   - before coord.ClusterVersion9, whose nodes make no reports,
-//   - while the nodes are building their index of names, or that in which they find their locks,
-//   - and if it needs no moment: for one key, and in the search of a unique index (exact.go).
+// summary and misfits. A page is merged before coord.ClusterVersion9, whose nodes make no reports. So is a listing while
+// the nodes are building the index in which they find their locks.
 //
 // Its invariant: a node shows every term of the version that it holds, by an entry, or else calls the key opaque. What
 // some nodes show is trusted only if a majority has that version, and is otherwise read at quorum.
@@ -22,10 +19,9 @@ import (
 func (q *query) walk(
 	ctx context.Context, v *cluster.View, tenant *coord.Tenant, plan *plan, reserve []*plan, hasty bool,
 ) (*outcome, error) {
-	needsMoment := q.onlyPlan == nil && !q.names.SelectsOneKey()
-	if v.Topology.ClusterVersion() >= coord.ClusterVersion9 && needsMoment && !q.merges {
+	if v.Topology.ClusterVersion() >= coord.ClusterVersion9 && !q.merges {
 		o, err := q.read(ctx, v, tenant, plan, reserve)
-		q.merges = plan == nil && lacksIndex(err)
+		q.merges = q.listing && lacksIndex(err)
 		if !q.merges {
 			return o, err
 		}

@@ -30,7 +30,7 @@ func (p *page) matches(key string, value []byte) bool {
 }
 
 // seeksMisfit reports whether the query is a walk of marked keys.
-func (q *query) seeksMisfit() bool { return q.onlyPlan != nil && q.onlyPlan.marks }
+func (q *query) seeksMisfit() bool { return q.onlyPlan != nil }
 
 // examineMergedMarks follows a first page that was merged, and looks for a misfit among the marked keys.
 func (q *query) examineMergedMarks(ctx context.Context, m coord.Meter, o *outcome) error {
@@ -62,7 +62,7 @@ func (q *query) examineMergedMarks(ctx context.Context, m coord.Meter, o *outcom
 // walkOfMarks returns a query that judges the keys which a plan's index has marked after a name, and fails at the first
 // misfit.
 func (q *query) walkOfMarks(p *plan, after string) *query {
-	walk := &query{Runner: q.Runner, format: q.format, filter: q.filter, plain: q.plain}
+	walk := &query{Runner: q.Runner, format: q.format, filter: q.filter, plain: q.plain, merges: true}
 	walk.onlyPlan = &plan{index: p.index, fixed: []string{term.Mark}, marks: true}
 	walk.QueryRequest = coord.QueryRequest{
 		Tenant: q.Tenant, Prefix: q.Prefix, ForChange: q.ForChange, Count: true, Limit: maxStretch,

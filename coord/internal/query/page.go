@@ -264,8 +264,8 @@ func (p *page) stretchSize(earlier int) int {
 // page that has to be whole fails then.
 func (p *page) goesOn(ctx context.Context) (bool, error) {
 	switch {
-	case p.onlyPlan != nil:
-		return !p.budget.usedUp(), nil // A search serves a write, which never waits for the tenant's rate.
+	case p.seeksMisfit():
+		return !p.budget.usedUp(), nil
 	case p.mayEnd() && time.Now().After(p.ends):
 		return false, nil
 	case !p.budget.usedUp():

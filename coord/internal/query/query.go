@@ -27,9 +27,15 @@
 //   - The keys to which a page refers join its reading (include.go).
 //   - A loop in the order of names is a walk, and has no limit. Any other gets cursors that contain names (loop.go).
 //
+// # Transactions and unique values
+//
+// A transaction's range is a listing whose reading waits for no lock, and is checked later (span.go). The search for a
+// unique value serves a write, which must wait for no repair. So it needs no reading: a majority sends its entries, and
+// the search reads the keys on which those disagree (search.go).
+//
 // # Merged pages
 //
-// In some cases, a majority sends its entries instead, and the coordinator merges and filters them (merged.go).
+// Before coord.ClusterVersion9, a majority sends all entries, and the coordinator merges and filters them (merged.go).
 //
 // The command "make test PART=query" tests this package.
 package query
@@ -171,8 +177,7 @@ type query struct {
 	listing bool
 	wanted  int // wanted is how many names a loop collects.
 
-	onlyPlan   *plan // onlyPlan is nil except in the searches of exact.go.
-	skipsLocks bool  // skipsLocks is EntriesRequest.SkipsLocks.
+	onlyPlan *plan // onlyPlan is nil except in a merged walk of marks (misfits.go).
 
 	index      *coord.Index // index is the one that was tried last.
 	winner     *plan        // winner is nil until a probe has found a better plan than the first.
@@ -285,8 +290,12 @@ func (q *query) useIndex(
 			return o, err
 		}
 	}
-	return nil, fmt.Errorf("%w: too few storage nodes have finished %s; see: coordinator index list",
-		coord.ErrIndexBuilding, q.index)
+	return nil, errBuilding(q.index)
+}
+
+func errBuilding(index *coord.Index) error {
+	return fmt.Errorf("%w: too few storage nodes have finished %s; see: coordinator index list",
+		coord.ErrIndexBuilding, index)
 }
 
 // lacksIndex reports whether a scan has failed only because some nodes have not built an index.

@@ -124,7 +124,7 @@ func (d *declaration) findPrefix(ctx context.Context) (tenantDone bool, _ error)
 
 // checkEntries checks the next entries of a concrete prefix.
 func (d *declaration) checkEntries(ctx context.Context, prefix string) (tenantDone bool, _ error) {
-	names, next, more, err := d.Enforcer.Queries.Entries(ctx, coord.Free{}, query.EntriesRequest{
+	names, next, err := d.Enforcer.Queries.Entries(ctx, coord.Free{}, query.EntriesRequest{
 		Index: &d.index, Tenant: d.cursor.Tenant, Prefix: prefix, After: string(d.cursor.Name), Limit: entriesAtOnce,
 	})
 	if err != nil {
@@ -138,7 +138,7 @@ func (d *declaration) checkEntries(ctx context.Context, prefix string) (tenantDo
 	d.page.Keys += len(names)
 
 	switch {
-	case more:
+	case next != "":
 		d.cursor.Name = []byte(next)
 	case d.index.Format >= coord.TermFormat2:
 		d.continueAt(prefix)

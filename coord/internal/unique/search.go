@@ -134,7 +134,8 @@ func (p *prerequisites) Obtain(ctx context.Context) (coord.Obtained, error) {
 // search finds the keys that have a value, up to a number.
 func (t *transaction) search(ctx context.Context, taken taking, most int) (search, error) {
 	e := t.enforcer
-	entries := query.EntriesRequest{Index: taken.definition, Tenant: t.tenant, Prefix: taken.prefix, Terms: taken.terms}
+	entries := query.EntriesRequest{Index: taken.definition, Tenant: t.tenant, Prefix: taken.prefix}
+	entries.Values = []string{taken.terms}
 
 	// In the other order, a key could take the value between the two steps, and neither would show it.
 	s := search{guard: guardOf(taken.value)}
@@ -154,7 +155,7 @@ func (t *transaction) search(ctx context.Context, taken taking, most int) (searc
 	findHolders := func() error {
 		for !s.complete && len(s.holders) < most {
 			entries.Limit = most - len(s.holders)
-			names, next, more, err := e.Queries.Entries(ctx, t.meter, entries)
+			names, next, err := e.Queries.Entries(ctx, t.meter, entries)
 			if err != nil {
 				return err
 			}
@@ -162,7 +163,7 @@ func (t *transaction) search(ctx context.Context, taken taking, most int) (searc
 				s.holders = append(s.holders, coord.KeyOfEntry(name))
 			}
 			entries.After = next
-			s.complete = !more
+			s.complete = next == ""
 		}
 		return nil
 	}
@@ -172,8 +173,11 @@ func (t *transaction) search(ctx context.Context, taken taking, most int) (searc
 	} else {
 		var free bool
 		free, err = e.queries.search(ctx, where, taken.terms, findHolders, func(values []string) (bool, error) {
-			all := query.ValuesRequest{Index: taken.definition, Tenant: t.tenant, Prefix: taken.prefix, Values: values}
-			return e.Queries.LacksAll(ctx, t.meter, all)
+			all := query.EntriesRequest{
+				Index: taken.definition, Tenant: t.tenant, Prefix: taken.prefix, Values: values, SkipsLocks: true,
+			}
+			names, next, err := e.Queries.Entries(ctx, t.meter, all)
+			return len(names) == 0 && next == "", err
 		})
 		s.complete = s.complete || free
 	}

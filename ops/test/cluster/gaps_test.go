@@ -413,11 +413,11 @@ func TestRangescan_DeadNamesCostOnlyTheFirstReading(t *testing.T) {
 	scenario{steadyCluster(), func(c *cluster.Cluster) {
 		fillQueue(c, 3000)
 		scanned := func() uint64 {
-			before := c.Commits().ScannedNames
+			before := c.Engine().Locks.Stats().ScannedNames
 			jobs, err := readJobs(c)
 			c.Must(err)
 			expect(c, "jobs", jobs, 10)
-			return c.Commits().ScannedNames - before
+			return c.Engine().Locks.Stats().ScannedNames - before
 		}
 		expect(c, "names of the first range", scanned(), 3010)
 		expect(c, "names of the second", scanned(), 10)
