@@ -12,7 +12,7 @@ import (
 const (
 	MaxRanges       = 16
 	MaxRangeEntries = 10_000 // MaxRangeEntries bounds the keys that are read.
-	MaxScannedNames = 50_000 // MaxScannedNames includes deleted and expired keys.
+	MaxScannedNames = 50_000 // MaxScannedNames bounds the entries of all spans.
 )
 
 // Interval is the set of names from Low, included, to High, excluded, in the order of their bytes.

@@ -179,8 +179,8 @@ func (s *spanSize) grow(names, bytes int) (err error) {
 	return err
 }
 
-var errLongSpans = fmt.Errorf("%w: want ranges with at most %d names and %d MiB; deleted and expired keys count "+
-	"if live keys lie between them, so set a limit, and advance start past last_key",
+var errLongSpans = fmt.Errorf("%w: want ranges with at most %d names and %d MiB; "+
+	"set a limit, and advance start past last_key",
 	coord.ErrTransactionLimit, coord.MaxScannedNames, coord.MaxCollectedBytes>>20)
 
 // scan implements coord.ReadView.Scan for one run of a function.

@@ -99,8 +99,8 @@ func TestPlantedBugs(t *testing.T) {
 	plant(gapsNeedBothRings, mutant.HidesOnOldReplicas)
 	plant(oneClockHidesNothing, mutant.HidesByOneClock)
 	plant(insertSplitsGap, mutant.InsertKeepsGap, mutant.SplitsInMemory)
-	plant(tokenMovesBetweenScans(false), mutant.CheckTrustsNewGap)
-	plant(tokenMovesBetweenScans(true), mutant.CheckIgnoresRestart)
+	plant(tokenMovesBetweenScans(false).merged(), mutant.CheckTrustsNewGap)
+	plant(tokenMovesBetweenScans(true).merged(), mutant.CheckIgnoresRestart)
 	plant(rangeOutlastsExpiries, mutant.GapIgnoresClaim)
 	plant(addedWatchMissesNothing, mutant.FilterMissesNewWatch)
 	plant(silenceCostsLittle(silences["stalled disk"], false), mutant.WriteBackUnhedged)
@@ -160,6 +160,10 @@ func TestPlantedBugs(t *testing.T) {
 	plant(removalOnOneReplica, mutant.NoDigest)
 	plant(fiveReplicasVouch, mutant.OneVoucher)
 	plant(extensionOnTheThirdReplica, mutant.DoubtsNothing)
+	plant(extensionOfAStrippedValue, mutant.StripsUnsettled)
+	plant(shownVersionSurvivesTheMove, mutant.CopiesOnce)
+	plant(lastJointEpochNeedsBothRings, mutant.ReadsOldRingToTheEnd)
+	plant(rangeOutlastsExpiries, mutant.ExpiriesIgnoreClaims)
 }
 
 // TestPlantedBugsUnderRandomFaults shows that the random faults find bugs without being directed at them.

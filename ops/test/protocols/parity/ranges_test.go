@@ -178,10 +178,12 @@ func TestLimitsOfRanges(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
 	withRanges(t, false, func(s *rangeSite) {
-		// Sixteen ranges count each name sixteen times.
+		// Sixteen ranges count each live name sixteen times.
 		many := "'then': [" + strings.Repeat("{CLEAR {'prefix': 'dead/'}},", coord.MaxRanges) + "{PUT 'k'}]"
 		s.expect(many, "early", "true deleted=0 last= version=false")
 		s.seedDead("dead/", coord.MaxScannedNames/coord.MaxRanges+1)
+		s.expect(many, "", "true deleted=0 last= version=false")
+		s.seed("dead/but/live/", coord.MaxScannedNames/coord.MaxRanges+1, false)
 		s.expectRefusal(many, "", "at most 50000 names")
 		s.expect(many, "early", "true deleted=0 last= version=false")
 
