@@ -51,6 +51,7 @@ type Selection struct {
 	OrderBy  []string
 	Inverted []bool
 	ByKey    bool
+	Descends bool // Descends makes the highest rank the first, whatever the direction of the walk.
 	// A match needs a rank after After, and up to Through. Either is empty if there is no such bound.
 	After, Through string
 

@@ -61,7 +61,7 @@ type waitingRow struct {
 func (n *Node) walk(
 	ctx context.Context, v *view, rows coord.Rows, reverse bool, walk *coord.Walk, out *coord.Walked,
 ) error {
-	collector, err := collect.New(&walk.Selection, rows.Prefix, reverse)
+	collector, err := collect.New(&walk.Selection, rows.Prefix)
 	if err != nil {
 		return fmt.Errorf("%w: %w", coord.ErrReplicaRejected, err)
 	}

@@ -50,8 +50,7 @@ type result interface {
 // Collector applies a coord.Selection to the rows of one walk, in their order.
 type Collector struct {
 	*coord.Selection
-	prefix  string
-	reverse bool
+	prefix string
 
 	filter   term.Filter
 	fields   []string // fields are all that the selection needs of a document.
@@ -66,8 +65,8 @@ type Collector struct {
 }
 
 // New returns a Collector for rows under a prefix. It fails if the selection is invalid.
-func New(s *coord.Selection, prefix string, reverse bool) (*Collector, error) {
-	c := &Collector{Selection: s, prefix: prefix, reverse: reverse}
+func New(s *coord.Selection, prefix string) (*Collector, error) {
+	c := &Collector{Selection: s, prefix: prefix}
 	if s.Documents {
 		if err := c.prepareDocuments(); err != nil {
 			return nil, err
@@ -83,7 +82,7 @@ func New(s *coord.Selection, prefix string, reverse bool) (*Collector, error) {
 	case s.Limit == 0:
 		c.result = count{upTo: s.CountUpTo}
 	case s.Sorts:
-		c.result = &sorting{c, NewRanking(s.Offset+s.Limit, reverse)}
+		c.result = &sorting{c, NewRanking(s.Offset+s.Limit, s.Descends)}
 	default:
 		c.result = &page{Collector: c}
 	}
@@ -151,8 +150,8 @@ func (c *Collector) meetsConditions(row *Row) bool {
 
 // admits reports whether a rank is within the selection's bounds.
 func (c *Collector) admits(rank string) bool {
-	isEarly := c.After != "" && Compare(rank, c.After, c.reverse) <= 0
-	isLate := c.Through != "" && Compare(rank, c.Through, c.reverse) > 0
+	isEarly := c.After != "" && Compare(rank, c.After, c.Descends) <= 0
+	isLate := c.Through != "" && Compare(rank, c.Through, c.Descends) > 0
 	return !isEarly && !isLate
 }
 

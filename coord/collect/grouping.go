@@ -3,6 +3,7 @@ package collect
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/pairdb/coordinator/coord"
@@ -17,13 +18,16 @@ const maxShareBytes = 3 << 20
 // grouping adds the documents of a walk to their groups.
 type grouping struct {
 	*Collector
-	groups *Groups
-	last   *group // last is a group of the latest document.
+	groups  *Groups
+	last    *group // last is a group of the latest document.
+	paid    int    // paid is the size of the groups when their growth was last spent.
+	byArray bool
 
 	// These fields have the operands of the latest document, and keep their memory for the next one.
 	totals   []decimal.Total // totals has an element for each field of Sum.
 	extremes []contender     // extremes has an element for each field of Min, and then of Max.
 	number   decimal.Number
+	terms    []byte
 }
 
 // contender is a document's own best value of a field. Its rank is empty if there is none.
@@ -31,13 +35,22 @@ type contender struct{ rank, json []byte }
 
 func newGrouping(c *Collector) *grouping {
 	return &grouping{
-		Collector: c, groups: NewGroups(c.Selection),
+		Collector: c, groups: NewGroups(c.Selection), byArray: slices.ContainsFunc(c.GroupBy, term.IsArray),
 		totals: make([]decimal.Total, len(c.Sum)), extremes: make([]contender, len(c.Min)+len(c.Max)),
 	}
 }
 
 func (g *grouping) add(row *Row, _ int) error {
 	key := coord.KeyOfEntry(row.Name)
+	if known := g.knownGroup(); known != nil {
+		before := g.groups.bytes
+		operandBytes, err := g.readOperands(key)
+		if err != nil {
+			return err
+		}
+		return g.addTo(known, key, operandBytes, before)
+	}
+
 	groups, err := g.document.Groups(key, g.GroupBy)
 	if err != nil {
 		return err
@@ -52,17 +65,27 @@ func (g *grouping) add(row *Row, _ int) error {
 
 	before := g.groups.bytes
 	for terms, values := range groups.All() {
-		if g.last, err = g.groups.find(terms, values); err != nil {
-			return err
+		found, err := g.groups.find(terms, values)
+		if err == nil {
+			err = g.addTo(found, key, operandBytes, before)
 		}
-		g.addOperands(g.last)
-		g.spent += operandBytes
-		if err := checkShare(key, g.groups.bytes-before, 2*maxShareBytes); err != nil {
+		if err != nil {
 			return err
 		}
 	}
-	g.spent += max(g.groups.bytes-before, 0)
 	return nil
+}
+
+// knownGroup returns the document's group, if it has only one, and that exists. This spares it the labels.
+func (g *grouping) knownGroup() *group {
+	if g.byArray {
+		return nil
+	}
+	g.terms = g.terms[:0]
+	for _, field := range g.GroupBy {
+		g.terms = g.document.AppendTerm(g.terms, field)
+	}
+	return g.groups.byTerms[string(g.terms)]
 }
 
 func checkShare(key string, bytes, most int) error {
@@ -117,7 +140,9 @@ func (g *grouping) readBest(best *contender, field string, highest bool) int {
 	return len(best.rank) + len(best.json)
 }
 
-func (g *grouping) addOperands(to *group) {
+// addTo adds the operands to a group. The groups had some bytes before the document.
+func (g *grouping) addTo(to *group, key string, operandBytes, before int) error {
+	g.last = to
 	to.count++
 	for i := range g.totals {
 		g.groups.bytes += to.sums[i].Merge(&g.totals[i])
@@ -125,6 +150,10 @@ func (g *grouping) addOperands(to *group) {
 	for i, c := range g.extremes {
 		g.groups.offer(&to.extremes[i], c.rank, c.json)
 	}
+
+	g.spent += operandBytes + max(g.groups.bytes-g.paid, 0)
+	g.paid = g.groups.bytes
+	return checkShare(key, g.groups.bytes-before, 2*maxShareBytes)
 }
 
 func (g *grouping) complete(int) bool      { return false }
@@ -135,12 +164,12 @@ func (g *grouping) finish(w *coord.Walked) { w.Groups = g.groups.parts() }
 // document of each run is parsed, which also shows how a key spells the group's values.
 type runs struct {
 	*grouping
-	terms string // terms begins the names of the current run.
+	leading string // leading begins the names of the current run.
 }
 
 // has reports whether a row continues the current run. A nil *runs has no rows.
 func (r *runs) has(name string) bool {
-	return r != nil && r.last != nil && strings.HasPrefix(name, r.terms)
+	return r != nil && r.last != nil && strings.HasPrefix(name, r.leading)
 }
 
 func (r *runs) add(row *Row, number int) error {
@@ -148,6 +177,6 @@ func (r *runs) add(row *Row, number int) error {
 		r.last.count++
 		return nil
 	}
-	r.terms = term.Leading(row.Name, r.RunFields)
+	r.leading = term.Leading(row.Name, r.RunFields)
 	return r.grouping.add(row, number)
 }

@@ -134,15 +134,15 @@ func (q *query) rowsOf(tenant *coord.Tenant, plan *plan) coord.Rows {
 }
 
 // rowsAfter returns the rows that follow a name, which may be empty, or that follow its whole folder.
-func (q *query) rowsAfter(rows coord.Rows, name string, pastFolder bool) coord.Rows {
+func (x *execution) rowsAfter(rows coord.Rows, name string, pastFolder bool) coord.Rows {
 	above := name + "\x00"
-	if folder := q.folderOf(name); pastFolder && folder != "" {
+	if folder := x.folderOf(name); pastFolder && folder != "" {
 		name = folder
 		above = coord.IntervalOf(folder, "", "").High
 	}
 	switch {
 	case name == "":
-	case q.Reverse:
+	case x.walksBack():
 		rows.End = min(name, cmp.Or(rows.End, name))
 	default:
 		rows.Start = max(rows.Start, above)
@@ -153,7 +153,7 @@ func (q *query) rowsAfter(rows coord.Rows, name string, pastFolder bool) coord.R
 // selectionOf returns what the executors must keep of the rows of a plan, which may be nil.
 func (q *query) selectionOf(plan *plan) coord.Selection {
 	s := coord.Selection{
-		Format: q.format, ForChange: q.ForChange, Plain: q.plain, FailsAtMisfit: q.failsAtMisfit(),
+		Format: q.format, ForChange: q.ForChange, Plain: q.plain, FailsAtMisfit: q.failsAtMisfit(), Descends: q.Reverse,
 		Offset: q.Offset, Limit: q.Limit, OmitsOffset: true, CountUpTo: q.CountUpTo,
 		MaxBytes: q.maxBytes(), MaxValue: -1, Collections: q.names.Metadata, Delimiter: q.names.Delimiter,
 	}
@@ -199,13 +199,16 @@ func (q *query) addAggregate(s *coord.Selection, plan *plan) {
 	s.RunFields, s.InRuns = q.groupingFields(plan)
 }
 
+// walksBack reports whether the rows are passed from the last one. A sort takes them forwards, which is faster.
+func (x *execution) walksBack() bool { return x.Reverse && !x.selection.Sorts }
+
 // walksAll reports whether the result depends on every row.
 func (x *execution) walksAll() bool { return x.selection.Limit == 0 || x.selection.Sorts }
 
 // try makes one try. The error may be reading.ErrTryAgain.
 func (x *execution) try(ctx context.Context, reader *reading.Reader) (*outcome, error) {
 	req := reading.Request{
-		View: x.view, Tenant: x.tenant, Ranges: []coord.Rows{x.rows}, Reverse: x.Reverse, Walk: x.firstWalk(),
+		View: x.view, Tenant: x.tenant, Ranges: []coord.Rows{x.rows}, Reverse: x.walksBack(), Walk: x.firstWalk(),
 	}
 	if x.includes() {
 		req.Extensible = x.Include.Prefixes

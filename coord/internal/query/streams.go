@@ -132,7 +132,7 @@ func (x *execution) walkOn(ctx context.Context, streams []*stream, selection coo
 		if selection.Sorts {
 			s.walk.ValueBytes = 0 // An earlier walk may have better matches.
 		}
-		steps[i] = reading.Step{Executor: s.executor, Rows: s.rows, Reverse: x.Reverse, Walk: s.walk}
+		steps[i] = reading.Step{Executor: s.executor, Rows: s.rows, Reverse: x.walksBack(), Walk: s.walk}
 		steps[i].Rows.Keys, isPart[i] = x.nextKeys(&s.rows, s.walk.Budget.Names)
 	}
 
@@ -168,7 +168,7 @@ func (x *execution) nextKeys(rows *coord.Rows, most int) (keys []coord.Position,
 	for bytes := 0; n < min(len(keys), most, coord.MaxNamedKeys) && bytes < maxNameBytes; n++ {
 		bytes += len(keys[n].Key) + len(keys[len(keys)-1-n].Key)
 	}
-	if x.Reverse {
+	if x.walksBack() {
 		return keys[len(keys)-n:], n < len(keys)
 	}
 	return keys[:n], n < len(keys)

@@ -250,7 +250,9 @@ func (r aroundListings) Ask(ctx context.Context, h coord.Header, req coord.NodeR
 	return cluster.AroundListings(ctx, r.Replica, h, req, r.around)
 }
 
-func TestRangescan_CheckFailsIfAGapHasGrown(t *testing.T) { tokenMovesBetweenScans(false).merged().run(t) }
+func TestRangescan_CheckFailsIfAGapHasGrown(t *testing.T) {
+	tokenMovesBetweenScans(false).merged().run(t)
+}
 
 func TestRangescan_CheckTrustsNoGapOfARestartedNode(t *testing.T) {
 	tokenMovesBetweenScans(true).merged().run(t)

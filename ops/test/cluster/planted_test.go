@@ -101,7 +101,7 @@ func TestPlantedBugs(t *testing.T) {
 	plant(insertSplitsGap, mutant.InsertKeepsGap, mutant.SplitsInMemory)
 	plant(tokenMovesBetweenScans(false).merged(), mutant.CheckTrustsNewGap)
 	plant(tokenMovesBetweenScans(true).merged(), mutant.CheckIgnoresRestart)
-	plant(rangeOutlastsExpiries, mutant.GapIgnoresClaim)
+	plant(rangeOutlastsExpiries.merged(), mutant.GapIgnoresClaim)
 	plant(addedWatchMissesNothing, mutant.FilterMissesNewWatch)
 	plant(silenceCostsLittle(silences["stalled disk"], false), mutant.WriteBackUnhedged)
 	plant(silenceCostsLittle(silences["silent node"], false), mutant.AwaitsSilentNodes)

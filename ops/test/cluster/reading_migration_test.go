@@ -20,17 +20,17 @@ func TestQuery_RemovalOnOneReplicaHidesNoKeyWhileKeysMove(t *testing.T) {
 		putOn(c, "k", inside, old[0], old[1])
 		beginWithoutCopies(c, func() coord.Migration { return c.Resize(5) })
 		putOn(c, "k", outside, old[1])
-
-		allBut := func(down string) (ids []string) {
-			for _, n := range c.Nodes() {
-				if n.ID != down {
-					ids = append(ids, n.ID)
-				}
-			}
-			return ids
-		}
-		expectAgreement(c, allBut(old[0]), allBut(old[1]))
+		expectAgreement(c, nodesBut(c, old[0]), nodesBut(c, old[1]))
 	}).run(t)
+}
+
+func nodesBut(c *cluster.Cluster, id string) (others []string) {
+	for _, n := range c.Nodes() {
+		if n.ID != id {
+			others = append(others, n.ID)
+		}
+	}
+	return others
 }
 
 // afterTheCopy raises the replication factor of one partition from 1 to 3, and returns the ids of the new replicas.
@@ -50,7 +50,7 @@ func afterTheCopy(c *cluster.Cluster, event func(old string)) (gaining []string,
 	}
 	old.Intercept(cluster.Override(old.Store(), scan))
 	c.Await(c.Resize(3))
-	return replicaIDs(c, "k")[1:], again.Load()
+	return nodesBut(c, old.ID), again.Load()
 }
 
 // The write has failed, because it has reached none of the future replicas.
@@ -88,7 +88,7 @@ var lastJointEpochNeedsBothRings = indexed(onePartition, "rank", func(c *cluster
 	c.Await(c.Resize(3))
 
 	expect(c, "the query has shown the key", shown.Load(), true)
-	askOnly(c, replicaIDs(c, "k")[1:]...)
+	askOnly(c, nodesBut(c, old.ID)...)
 	expect(c, "its value", c.Get("k"), inside)
 })
 

@@ -7698,6 +7698,7 @@ type Selection struct {
 	Max           []string               `protobuf:"bytes,24,rep,name=max,proto3" json:"max,omitempty"`
 	InRuns        bool                   `protobuf:"varint,25,opt,name=in_runs,json=inRuns,proto3" json:"in_runs,omitempty"`
 	RunFields     int64                  `protobuf:"varint,26,opt,name=run_fields,json=runFields,proto3" json:"run_fields,omitempty"`
+	Descends      bool                   `protobuf:"varint,27,opt,name=descends,proto3" json:"descends,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7912,6 +7913,13 @@ func (x *Selection) GetRunFields() int64 {
 		return x.RunFields
 	}
 	return 0
+}
+
+func (x *Selection) GetDescends() bool {
+	if x != nil {
+		return x.Descends
+	}
+	return false
 }
 
 type Walked struct {
@@ -9113,7 +9121,7 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"seeksMarks\x12\x19\n" +
 	"\bdead_run\x18\v \x01(\x03R\adeadRun\x12\x16\n" +
-	"\x06passed\x18\f \x01(\x10R\x06passed\"\xbc\x05\n" +
+	"\x06passed\x18\f \x01(\x10R\x06passed\"\xd8\x05\n" +
 	"\tSelection\x12\x1c\n" +
 	"\tdocuments\x18\x01 \x01(\bR\tdocuments\x12\x14\n" +
 	"\x05where\x18\x02 \x01(\fR\x05where\x12\x16\n" +
@@ -9143,7 +9151,8 @@ const file_internal_storagepb_storage_proto_rawDesc = "" +
 	"\x03max\x18\x18 \x03(\tR\x03max\x12\x17\n" +
 	"\ain_runs\x18\x19 \x01(\bR\x06inRuns\x12\x1d\n" +
 	"\n" +
-	"run_fields\x18\x1a \x01(\x03R\trunFields\"\xb2\x05\n" +
+	"run_fields\x18\x1a \x01(\x03R\trunFields\x12\x1a\n" +
+	"\bdescends\x18\x1b \x01(\bR\bdescends\"\xb2\x05\n" +
 	"\x06Walked\x12\x1a\n" +
 	"\bsnapshot\x18\x01 \x01(\x06R\bsnapshot\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\fR\x04last\x12\x14\n" +

@@ -7158,6 +7158,18 @@ func (m *Selection) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Descends {
+		i--
+		if m.Descends {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0xd8
+	}
 	if m.RunFields != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RunFields))
 		i--
@@ -10950,6 +10962,9 @@ func (m *Selection) SizeVT() (n int) {
 	}
 	if m.RunFields != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.RunFields))
+	}
+	if m.Descends {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -29694,6 +29709,26 @@ func (m *Selection) UnmarshalVTUnsafe(dAtA []byte) error {
 					break
 				}
 			}
+		case 27:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Descends", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Descends = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

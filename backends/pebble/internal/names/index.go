@@ -242,9 +242,9 @@ func (x *Index) walkPart(it *pebble.Iterator, req *coord.ListRequest, visit Visi
 		next = it.Prev
 		pass = it.SeekLT
 	}
-	var names nameBuffer
+	var names layout.NameBuffer
 	for valid := first(); valid; {
-		key := names.add(nameOf(req.Keyspace, it.Key()))
+		key := names.Add(nameOf(req.Keyspace, it.Key()))
 		if i := slices.IndexFunc(req.Skip, func(prefix string) bool { return strings.HasPrefix(key, prefix) }); i >= 0 {
 			valid = pass(AppendEntry(nil, req.Keyspace, req.Skip[i]))
 			continue
@@ -260,23 +260,6 @@ func (x *Index) walkPart(it *pebble.Iterator, req *coord.ListRequest, visit Visi
 		valid = next()
 	}
 	return true, layout.Explain(it.Error())
-}
-
-// nameBuffer lets the names of a walk share a few allocations. A name that is kept holds on to its neighbours.
-type nameBuffer struct{ chunk strings.Builder }
-
-// namesPerChunk is how many names of equal length share an allocation.
-const namesPerChunk = 16
-
-// add returns a copy of a name.
-func (b *nameBuffer) add(name []byte) string {
-	if b.chunk.Cap()-b.chunk.Len() < len(name) {
-		b.chunk.Reset()
-		b.chunk.Grow(namesPerChunk * len(name))
-	}
-	start := b.chunk.Len()
-	b.chunk.Write(name)
-	return b.chunk.String()[start:]
 }
 
 // WalkHeads passes the entries of all keyspaces to visit, by keyspace and then by name, until visit returns false or

@@ -29,6 +29,7 @@ type Reader struct {
 	skipsOpaque bool
 
 	iterators []*pebble.Iterator // All but the first are its clones.
+	names     layout.NameBuffer
 	gaps      gaps.List
 	since     *additions
 	empty     []emptyPlace
@@ -94,6 +95,9 @@ func (r *Reader) Entries(visit func(entry coord.Position, head []byte) (more boo
 	if err != nil {
 		return err
 	}
+	if len(walks) == 1 {
+		return walks[0].each(visit)
+	}
 	var queue mergeQueue
 	for _, w := range walks {
 		if err := queue.advance(w); err != nil {
@@ -114,6 +118,16 @@ func (r *Reader) Entries(visit func(entry coord.Position, head []byte) (more boo
 		}
 	}
 	return nil
+}
+
+// each is Reader.Entries for a walk that needs no merging.
+func (w *walk) each(visit func(entry coord.Position, head []byte) (more bool, err error)) error {
+	for w.next(); w.valid && w.err == nil; w.next() {
+		if more, err := visit(w.row()); err != nil || !more {
+			return err
+		}
+	}
+	return w.err
 }
 
 // mergeQueue has the walks that are at a row, sorted so that the next row is that of the last walk.
@@ -206,7 +220,8 @@ func (w *walk) precedes(other *walk) bool {
 func (w *walk) row() (coord.Position, []byte) {
 	value := w.it.Value()
 	token := ring.Token(binary.BigEndian.Uint64(value))
-	return coord.Position{Token: token, Keyspace: w.reader.req.Keyspace, Key: string(w.name())}, value[tokenBytes:]
+	name := w.reader.names.Add(w.name())
+	return coord.Position{Token: token, Keyspace: w.reader.req.Keyspace, Key: name}, value[tokenBytes:]
 }
 
 // next moves to the first or the following row.
