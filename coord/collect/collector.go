@@ -56,7 +56,8 @@ type Collector struct {
 	fields   []string // fields are all that the selection needs of a document.
 	document term.Document
 	result   result
-	run      *runs // run is nil unless the selection is InRuns.
+	rank     []byte // rank is a reusable buffer.
+	run      *runs  // run is nil unless the selection is InRuns.
 
 	matches int
 	spent   int

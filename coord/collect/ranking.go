@@ -25,6 +25,12 @@ func (r *Ranking) Admits(rank string) bool {
 	return r.bound == "" || Compare(rank, r.bound, r.reverse) < 0
 }
 
+// rejects reports whether no rank that begins with some terms can be among the best.
+func (r *Ranking) rejects(terms []byte) bool {
+	bound := r.bound[:min(len(terms), len(r.bound))]
+	return r.bound != "" && string(terms) != bound && (string(terms) < bound) == r.reverse
+}
+
 // Add offers a match.
 func (r *Ranking) Add(m *coord.Match) {
 	if !r.Admits(m.Name) {
@@ -62,7 +68,11 @@ type sorting struct {
 }
 
 func (s *sorting) add(row *Row, _ int) error {
-	if rank := s.rankOf(coord.KeyOfEntry(row.Name)); s.best.Admits(rank) {
+	key := coord.KeyOfEntry(row.Name)
+	if !s.ByKey && s.best.rejects(s.termsOfRank()) {
+		return nil // That spares most rows their ranks.
+	}
+	if rank := s.rankOf(key); s.best.Admits(rank) {
 		s.best.Add(new(row.match(rank)))
 	}
 	return nil
@@ -77,8 +87,12 @@ func (c *Collector) rankOf(key string) string {
 	if c.ByKey {
 		return key
 	}
-	var buffer [128]byte
-	rank := buffer[:0]
+	return coord.EntryName(string(c.termsOfRank()), key)
+}
+
+// termsOfRank returns the terms with which the rank of the latest document begins. They are valid until the next call.
+func (c *Collector) termsOfRank() []byte {
+	rank := c.rank[:0]
 	for i, field := range c.OrderBy {
 		start := len(rank)
 		rank = c.document.AppendTerm(rank, field)
@@ -86,7 +100,8 @@ func (c *Collector) rankOf(key string) string {
 			invert(rank[start:])
 		}
 	}
-	return coord.EntryName(string(rank), key)
+	c.rank = rank
+	return rank
 }
 
 // invert reverses the order of a term among others, because none is a prefix of another.
