@@ -51,7 +51,8 @@ func selectionMessage(s *coord.Selection) *pb.Selection {
 	return &pb.Selection{
 		Documents: s.Documents, Where: []byte(s.Where), Format: uint32(s.Format), ForChange: s.ForChange,
 		Plain: s.Plain, FailsAtMisfit: s.FailsAtMisfit,
-		OrderBy: s.OrderBy, Inverted: s.Inverted, ByKey: s.ByKey, Descends: s.Descends, After: []byte(s.After), Through: []byte(s.Through),
+		OrderBy: s.OrderBy, Inverted: s.Inverted, ByKey: s.ByKey, Descends: s.Descends,
+		After: []byte(s.After), Through: []byte(s.Through),
 		Offset: int64(s.Offset), Limit: int64(s.Limit), Sorts: s.Sorts, OmitsOffset: s.OmitsOffset,
 		CountUpTo: int64(s.CountUpTo), MaxBytes: int64(s.MaxBytes), MaxValue: int64(s.MaxValue),
 		Collections: s.Collections, Delimiter: s.Delimiter,
@@ -66,7 +67,8 @@ func readSelection(m *pb.Selection) coord.Selection {
 	return coord.Selection{
 		Documents: m.Documents, Where: string(m.Where), Format: coord.TermFormat(m.Format), ForChange: m.ForChange,
 		Plain: m.Plain, FailsAtMisfit: m.FailsAtMisfit,
-		OrderBy: m.OrderBy, Inverted: m.Inverted, ByKey: m.ByKey, Descends: m.Descends, After: string(m.After), Through: string(m.Through),
+		OrderBy: m.OrderBy, Inverted: m.Inverted, ByKey: m.ByKey, Descends: m.Descends,
+		After: string(m.After), Through: string(m.Through),
 		Offset: int(m.Offset), Limit: int(m.Limit), Sorts: m.Sorts, OmitsOffset: m.OmitsOffset,
 		CountUpTo: int(m.CountUpTo), MaxBytes: int(m.MaxBytes), MaxValue: int(m.MaxValue),
 		Collections: m.Collections, Delimiter: m.Delimiter,

@@ -51,7 +51,8 @@ func (v *View) Panel(req *PanelRequest) (*Panel, error) {
 	chosen := make([]*Peer, 0, protocol.MaxTargets)
 	for _, part := range p.parts {
 		set := &d.sets[part]
-		if chosen = set.choose(chosen[:0], p.healthy, req.Unfit); chosen == nil {
+		chosen = set.choose(chosen[:0], p.healthy, req.Unfit)
+		if chosen == nil {
 			return nil, set.failure(req, p.healthy)
 		}
 

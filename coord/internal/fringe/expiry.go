@@ -36,12 +36,6 @@ func (t *Try) Expired() []coord.ExpiredVersion {
 	return t.unsettled
 }
 
-// Walked takes the expired versions that a later walk of a final Try has passed.
-func (t *Try) Walked(expired []coord.ExpiredVersion) {
-	t.noteExpired(expired)
-	t.advance()
-}
-
 func (t *Try) noteExpired(expired []coord.ExpiredVersion) {
 	for _, v := range expired {
 		// A slow clock may still find the value live, unless its expiry is stored.

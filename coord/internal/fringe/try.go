@@ -130,18 +130,26 @@ func (t *Try) Unexplained() []coord.Part { return t.unexplained }
 // InFringe reports whether a key's version may not be committed.
 func (t *Try) InFringe(key string) bool { return t.fringe[key] != nil }
 
-// Extend adds a range of named keys to a final Try, with what the executors' snapshots have of them. The reports must
-// have covered these keys.
-func (t *Try) Extend(named coord.Rows, locks []coord.LockedVersion, expired []coord.ExpiredVersion) {
+// Extend adds a range of named keys to a final Try. The reports must have covered these keys. Their locks and expiries
+// in the snapshots come with their walks.
+func (t *Try) Extend(named coord.Rows) {
 	t.Ranges = append(slices.Clip(t.Ranges), named)
 	if t.touches() {
 		t.stage = Touched
 		return
 	}
-	t.meetLocks(locks)
 	t.meetFringe()
 	t.unchecked = t.checked // That check has left these keys out.
-	t.noteExpired(expired)
+	t.advance()
+}
+
+// Walked takes the result of a later walk of a final Try.
+func (t *Try) Walked(w *coord.Walked) {
+	if t.stage.Void() {
+		return
+	}
+	t.meetLocks(w.Locks)
+	t.noteExpired(w.Expired)
 	t.advance()
 }
 

@@ -124,12 +124,13 @@ var stories = map[string]story{
 	"a change of an included key touches": {trail{final, touched}, func(p *pair, tr *trail) {
 		log(&p.voucher, change("a", head(1, 0), head(2, 0)))
 		t := tr.of(p.open())
-		t.Extend(coord.Rows{Keys: []coord.Position{{Key: "a"}}}, nil, nil)
+		t.Extend(coord.Rows{Keys: []coord.Position{{Key: "a"}}})
 		tr.of(t)
 	}},
 	"a lock on an included key is awaited": {trail{final, awaiting}, func(p *pair, tr *trail) {
 		t := tr.of(p.open())
-		t.Extend(coord.Rows{Keys: []coord.Position{{Key: "a"}}}, []coord.LockedVersion{{Key: "a", Lock: 1}}, nil)
+		t.Extend(coord.Rows{Keys: []coord.Position{{Key: "a"}}})
+		t.Walked(&coord.Walked{Locks: []coord.LockedVersion{{Key: "a", Lock: 1}}})
 		tr.of(t)
 	}},
 	"an old expiry that nobody doubts is settled": {trail{doubting, final}, func(p *pair, tr *trail) {
@@ -155,7 +156,7 @@ var stories = map[string]story{
 	"included keys need the check too": {trail{storing, checks, final, checks, touched}, func(p *pair, tr *trail) {
 		t := checking(p, tr)
 		t.Fetched(nil, true)
-		tr.of(t).Extend(coord.Rows{Keys: []coord.Position{{Key: "a"}}}, nil, nil)
+		tr.of(t).Extend(coord.Rows{Keys: []coord.Position{{Key: "a"}}})
 		tr.of(t).Fetched([][]coord.LoggedChange{{change("a", head(1, 0), head(2, 0))}}, true)
 		tr.of(t)
 	}},

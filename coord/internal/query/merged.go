@@ -9,8 +9,8 @@ import (
 
 // A merged page needs no reading. A majority sends its entries or names, and package moment makes the result show one
 // moment. These files have it: page, result, entries, scan, opaque_keys, reads, probe, ranking, groups, measures, runs,
-// summary and misfits. A page is merged before coord.ClusterVersion9, whose nodes make no reports. So is a listing while
-// the nodes are building the index in which they find their locks.
+// summary and misfits. A page is merged before coord.ClusterVersion9, whose nodes make no reports. So is a listing
+// while the nodes are building the index in which they find their locks.
 //
 // Its invariant: a node shows every term of the version that it holds, by an entry, or else calls the key opaque. What
 // some nodes show is trusted only if a majority has that version, and is otherwise read at quorum.

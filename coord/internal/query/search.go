@@ -58,7 +58,7 @@ func (r *Runner) Entries(
 }
 
 // search is a call of Runner.Entries. Its invariant: a node shows every term of the version that it holds, by an entry,
-// or else calls the key opaque. An entry is trusted only if a majority has its version, and is otherwise read at quorum.
+// or else calls the key opaque. An entry is trusted if a majority has its version, and is otherwise read at quorum.
 type search struct {
 	*Runner
 	EntriesRequest

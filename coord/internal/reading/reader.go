@@ -39,7 +39,9 @@ type Service struct {
 	Cluster *cluster.Cluster
 	Keys    *kv.Executor
 	// Settle is txn.Manager.SettleUpTo, which reads keys at quorum after waiting for their locks.
-	Settle func(ctx context.Context, m coord.Meter, tenant string, keys []coord.KeyVersion, maxValue int) ([]bool, error)
+	Settle func(
+		ctx context.Context, m coord.Meter, tenant string, keys []coord.KeyVersion, maxValue int,
+	) (omitted []bool, _ error)
 	// RepairTenant compares the replicas of a tenant by their hash trees.
 	RepairTenant func(ctx context.Context, tenant string) error
 	// WriteTimeout limits a round. Closing a tenant waits that long, so no snapshot is opened afterwards.

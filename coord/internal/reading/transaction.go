@@ -66,7 +66,7 @@ func (g *Reading) Check(ctx context.Context, own *coord.Lock, claim coord.Claim)
 	return false, locks, err
 }
 
-// identifyLocks returns the met locks that are still there. The logs have only their hashes, so it reads one key of each.
+// identifyLocks returns the met locks that are still there. Logs have only hashes, so it reads one key of each.
 func (g *Reading) identifyLocks(ctx context.Context) (locks []coord.KeyLock, _ error) {
 	met := g.try.Locked()
 	if len(met) == 0 {

@@ -30,7 +30,7 @@ func (g *Reading) WalkOn(ctx context.Context, steps []Step) ([]coord.Walked, err
 	}
 	for i := range results {
 		g.dead = append(g.dead, results[i].Dead...)
-		g.try.Walked(results[i].Expired)
+		g.try.Walked(&results[i])
 	}
 	return results, g.advance(ctx)
 }
@@ -71,7 +71,7 @@ func (g *Reading) take(ctx context.Context, steps []Step) ([]coord.Walked, error
 	return results, g.failure(ctx, nodes, errs, g.executes)
 }
 
-// Extend adds named keys to a final reading, and makes it final again. Further steps may then walk them. Each has one
+// Extend adds named keys to a final reading, and makes it final again. WalkOn must then walk them. Each has one
 // of the prefixes in Request.Extensible. After ErrTryAgain, the next try should have the keys from its start.
 func (g *Reading) Extend(ctx context.Context, keys []coord.Position) error {
 	named := coord.Rows{Keyspace: g.Tenant.Keyspace, Keys: slices.Clone(keys)}
@@ -87,48 +87,11 @@ func (g *Reading) Extend(ctx context.Context, keys []coord.Position) error {
 		return ErrTryAgain // The reports say nothing of these keys.
 	}
 
-	locks, expired, err := g.examine(ctx, named)
-	if err != nil {
-		return err
-	}
 	// The nodes have left these keys out of all but their first reports.
 	g.report.Ranges = []coord.Rows{g.report.Ranges[0], {Keyspace: named.Keyspace, Keys: keys}}
 	for i := range g.positions {
 		g.positions[i] = g.witnesses[i].Position
 	}
-	g.try.Extend(named, locks, expired)
+	g.try.Extend(named)
 	return g.advance(ctx)
-}
-
-// examine returns the locks and the expired versions that the snapshots have of some named keys.
-func (g *Reading) examine(
-	ctx context.Context, named coord.Rows,
-) (locks []coord.LockedVersion, expired []coord.ExpiredVersion, _ error) {
-	var steps []Step
-	for _, e := range g.Executors {
-		rows := coord.Rows{Keyspace: named.Keyspace, Keys: e.Keys(named.Keys)}
-		if len(rows.Keys) > 0 {
-			budget := coord.Work{Names: len(rows.Keys), Bytes: coord.ShortWalkBytes}
-			steps = append(steps, Step{Executor: e, Rows: rows, Walk: coord.Walk{Budget: budget}})
-		}
-	}
-
-	for len(steps) > 0 {
-		results, err := g.take(ctx, steps)
-		if err != nil {
-			return nil, nil, err
-		}
-		var rest []Step
-		for i, s := range steps {
-			w := &results[i]
-			locks = append(locks, w.Locks...)
-			expired = append(expired, w.Expired...)
-			if !w.Ended {
-				s.Rows.Start = w.Last + "\x00"
-				rest = append(rest, s)
-			}
-		}
-		steps = rest
-	}
-	return locks, expired, nil
 }

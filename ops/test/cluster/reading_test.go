@@ -12,6 +12,7 @@ import (
 	"github.com/pairdb/coordinator/coord/guard"
 	"github.com/pairdb/coordinator/ops/test/cluster"
 	"github.com/pairdb/coordinator/ops/test/support/fakemeter"
+	"github.com/pairdb/coordinator/ops/test/support/tier"
 )
 
 // The scenarios of this file show what only a reading does. Package fringe has the tests of its decisions.
@@ -281,29 +282,47 @@ func TestQuery_AllExpiredValuesOfAnIndexAreStripped(t *testing.T) {
 	}).run(t)
 }
 
+// sumBusyExpiringKeys checks sums beside transfers and brief values, which others read, until a condition holds.
+func sumBusyExpiringKeys(c *cluster.Cluster, ends func() bool) {
+	const pairs = 10
+	amount := func(n int) string { return fmt.Sprintf(`{"rank":1,"n":%d}`, n) }
+	for i := range pairs {
+		c.Client(20*time.Millisecond, func() {
+			n := c.Rand.IntN(100)
+			transact(c, cluster.Values{job(i): amount(n), job(pairs + i): amount(-n)})
+		})
+	}
+	var written atomic.Int64
+	brief := func(n int64) string { return fmt.Sprint("brief/", n%100) }
+	c.Client(5*time.Millisecond, func() {
+		c.Must(putFor(c, brief(written.Add(1)), []byte(amount(0)), 100*time.Millisecond))
+	})
+	c.Client(5*time.Millisecond, func() { c.Get(brief(written.Load() + 85)) })
+
+	sum := coord.QueryRequest{Tenant: cluster.Tenant, Count: true, Where: inside, Sum: []string{"n"}}
+	for i := 0; i < 8 || !ends(); i++ {
+		time.Sleep(150 * time.Millisecond)
+		ctx, cancel := context.WithTimeout(c.Context(), 5*time.Second)
+		page, err := c.Engine().Queries.Query(ctx, &fakemeter.Meter{Size: coord.Work{Names: 30}}, sum)
+		cancel()
+		c.Must(err)
+		expect(c, "the sum", page.Groups[0].Sum["n"], "0")
+	}
+}
+
 func TestQuery_SumOfBusyExpiringKeysIsExact(t *testing.T) {
 	indexed(cluster.Config{Nodes: 4}, "rank", func(c *cluster.Cluster) {
-		const pairs = 10
-		amount := func(n int) string { return fmt.Sprintf(`{"rank":1,"n":%d}`, n) }
-		for i := range pairs {
-			c.Client(20*time.Millisecond, func() {
-				n := c.Rand.IntN(100)
-				transact(c, cluster.Values{job(i): amount(n), job(pairs + i): amount(-n)})
-			})
-		}
-		var written atomic.Int64
-		c.Client(5*time.Millisecond, func() {
-			c.Must(putFor(c, fmt.Sprint("brief/", written.Add(1)%100), []byte(amount(0)), 100*time.Millisecond))
-		})
+		sumBusyExpiringKeys(c, func() bool { return true })
+	}).run(t)
+}
 
-		sum := coord.QueryRequest{Tenant: cluster.Tenant, Count: true, Where: inside, Sum: []string{"n"}}
-		for range 8 {
-			time.Sleep(150 * time.Millisecond)
-			ctx, cancel := context.WithTimeout(c.Context(), 5*time.Second)
-			page, err := c.Engine().Queries.Query(ctx, &fakemeter.Meter{Size: coord.Work{Names: 30}}, sum)
-			cancel()
-			c.Must(err)
-			expect(c, "the sum", page.Groups[0].Sum["n"], "0")
-		}
+// Some keys keep only one of their replicas, or none.
+func TestQuery_SumOfBusyExpiringKeysIsExactWhileNodesRegroup(t *testing.T) {
+	tier.Long(t)
+	indexed(cluster.Config{Nodes: 6, WithoutGroups: true}, "rank", func(c *cluster.Cluster) {
+		c.Fill("idle/", 300, inside)
+		m := c.Regroup()
+		sumBusyExpiringKeys(c, func() bool { return !new(c.Topology()).Migration(m.ID).EndedAt.IsZero() })
+		c.Await(m)
 	}).run(t)
 }

@@ -53,7 +53,7 @@ var placeholderScenarios = []scenario{
 		expect(w, "records", refusedRecords(w), 0)
 		w.expectValues(values{"x": ""})
 	}},
-	{"refused inserts fill no scan while a node is away" + beforeUpgrade, finds(mutant.ListsPlaceholders), func(w *world) {
+	{"refusals fill no scan with a node away" + beforeUpgrade, finds(mutant.ListsPlaceholders), func(w *world) {
 		w.Node("n1").SetReach(cluster.Rejected)
 		refuseBookings(w, 20)
 		time.Sleep(placeholderTime)

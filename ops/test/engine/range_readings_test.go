@@ -34,7 +34,8 @@ var readingScenarios = []scenario{
 		}
 		w.Fill("d/", 10, "a")
 		w.Must(w.b.write("y", "10", time.Hour)) // That takes locks too.
-		withKey := took(cluster.Transaction([]string{"y"}, []string{"x"}, func(values) values { return values{"x": "1"} }))
+		write := func(values) values { return values{"x": "1"} }
+		withKey := took(cluster.Transaction([]string{"y"}, []string{"x"}, write))
 		withRange := took(cluster.OnRanges(values{"x": "1"}, nil, folder(everything)))
 		expect(w, fmt.Sprint("the range's ", withRange, " are within ", withKey), withRange <= withKey+latency, true)
 	}},

@@ -33,8 +33,8 @@ func booking(key string) coord.TransactionRequest {
 	return cluster.OnRanges(values{key: "booked"}, func(found values) bool { return len(found) > 0 }, folder(1))
 }
 
-var rangeScenarios = slices.Concat(
-	anyRangeScenarios, withReadings(spanScenarios), readingScenarios, withScans(spanScenarios), withScans(scanScenarios))
+var rangeScenarios = slices.Concat(anyRangeScenarios, withReadings(spanScenarios), readingScenarios,
+	withScans(spanScenarios), withScans(scanScenarios))
 
 // withScans returns some scenarios in a cluster that has not finished its upgrade, and so compares scans of its ranges.
 func withScans(scenarios []scenario) []scenario {

@@ -237,8 +237,7 @@ func TestEachNamedOrIncludedKeyCostsAGet(t *testing.T) {
 				`"scan":true,` + including(route, "v/", `"u"`): 3 * users,
 			} {
 				cost := int64(s.costOf(func() { query(`[]`, `"prefix":"d/",`+fields) }))
-				// The page costs about two, and each key is also visited twice. Fractions carry over between requests.
-				if cost < want || cost > want+want/10+3 {
+				if cost < want || cost > want+4 {
 					s.t.Errorf("%s: %.40s costs %d operations, want about %d", route, fields, cost, want)
 				}
 			}
