@@ -179,13 +179,18 @@ func TestLimitsOfRanges(t *testing.T) {
 	t.Parallel()
 	withRanges(t, false, func(s *rangeSite) {
 		// Sixteen ranges count each live name sixteen times.
-		many := "'then': [" + strings.Repeat("{CLEAR {'prefix': 'dead/'}},", coord.MaxRanges) + "{PUT 'k'}]"
-		s.expect(many, "early", "true deleted=0 last= version=false")
-		s.seedDead("dead/", coord.MaxScannedNames/coord.MaxRanges+1)
-		s.expect(many, "", "true deleted=0 last= version=false")
-		s.seed("dead/but/live/", coord.MaxScannedNames/coord.MaxRanges+1, false)
+		sixteen := func(step string) string {
+			return "'then': [" + strings.Repeat(step, coord.MaxRanges) + "{PUT 'k'}]"
+		}
+		many := sixteen("{LIST {'prefix': 'later/'}},")
+		first, _ := s.send(many, "early")
+		s.seed("later/", coord.MaxScannedNames/coord.MaxRanges+1, false)
 		s.expectRefusal(many, "", "at most 50000 names")
-		s.expect(many, "early", "true deleted=0 last= version=false")
+		if again, r := s.send(many, "early"); r.reason != "" || len(again.Results) != len(first.Results) {
+			t.Errorf("the retry of a request whose ranges have grown: %+v", r)
+		}
+		s.seedDead("dead/", coord.MaxScannedNames/coord.MaxRanges+1)
+		s.expect(sixteen("{CLEAR {'prefix': 'dead/'}},"), "", "true deleted=0 last= version=false")
 
 		s.seed("live/and/with/a/longer/name/", coord.MaxRangeEntries+1, false)
 		s.expectRefusal("'then': [{LIST {'prefix': 'live/'}}]", "", "at most 10000 entries")
