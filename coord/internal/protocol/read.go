@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -110,7 +111,7 @@ type ReadOptions struct {
 	Priority    coord.Priority
 	PriorityFor time.Duration
 	// A read that must store an expiry first yields to the claims of requests that began before Since, unless it is
-	// Urgent. If Since is 0, it is when the read first meets a claim.
+	// Urgent. If Since is 0, it is that of Priority, or when the read first meets a claim.
 	Since  coord.Since
 	Urgent bool
 	// At is the time against which the read checks expiry. If At is zero, the read uses the time at which it began.
@@ -136,7 +137,7 @@ func (r *Read) Prepare(env Environment, deadline Instant, wall time.Time, option
 	}
 	r.priority = options.Priority
 	r.priorityFor = options.PriorityFor
-	r.yield = yield{since: options.Since, refused: options.Urgent}
+	r.yield = yield{since: cmp.Or(options.Since, options.Priority.Since), refused: options.Urgent}
 	if !options.At.IsZero() {
 		r.wall = options.At
 	}
