@@ -143,7 +143,7 @@ func TestEntriesFollowEveryChangeBesideBuildsAndCrashes(t *testing.T) {
 			case choice < 8:
 				awaitBuilds(t, n.Node)
 			case choice < 12:
-				must.Value(ask(t, n, coord.StripRequest{Before: step}))(t)
+				stripSettled(t, n.Node, step)
 			case choice < 24:
 				call.Version = do(n.Node, &coord.Call{Kind: coord.CallHead, Keyspace: keyspace, Key: call.Key}).Held
 				call.Kind = coord.CallDrop
@@ -259,6 +259,15 @@ func TestBuildMakesAnUndecodableRecordOpaque(t *testing.T) {
 	})
 }
 
+// stripSettled strips one batch of indexed values, as if their keys had been read, and reports whether more are due.
+func stripSettled(t *testing.T, n *Node, before int64) (more bool) {
+	req := coord.StripRequest{Before: before}
+	for _, v := range must.Value(ask(t, n, req))(t).Unsettled {
+		req.Settled = append(req.Settled, v.Sum)
+	}
+	return must.Value(ask(t, n, req))(t).More
+}
+
 func TestArraysDivideABatch(t *testing.T) {
 	withIndex(t, indexOn("", "a[]"), func(t *testing.T, n *Node) {
 		const commits = 4
@@ -271,7 +280,7 @@ func TestArraysDivideABatch(t *testing.T) {
 		}
 
 		steps := 1
-		for must.Value(ask(t, n, coord.StripRequest{Before: 3}))(t).More {
+		for stripSettled(t, n, 3) {
 			steps++
 		}
 		if left := n.secondary.Bytes("t"); steps != commits || left != 0 {
