@@ -24,11 +24,9 @@ var ErrTooMuchTogether = check.Invalid("the keys and values have more than %d Mi
 // Together is what several keys held at one moment. Their operations take their results from it (see
 // Operation.Together), and are checked and reported like any other read.
 type Together struct {
-	meter   *limit.Meter
-	paid    prepaid
-	timeout time.Duration // timeout is the time for the read, unless its caller has less.
-	lastKey string        // lastKey is the greatest of the keys to read.
-	page    coord.KeysPage
+	meter *limit.Meter
+	end   func(error) // end frees the meter.
+	page  coord.KeysPage
 }
 
 // ReadsTogether reports whether the reads of a number of keys at one level need ReadTogether, and can use it.
@@ -41,42 +39,58 @@ func (g *Gate) ReadsTogether(consistency string, keys int) bool {
 // keysPerTimeout is how many keys must be read together within Options.ReadTimeout. More keys get more time.
 const keysPerTimeout = 10_000
 
-// ReadWhole is ReadTogether for a caller that needs all keys. It fails instead of ending early.
+// ReadWhole is ReadTogether for a caller that needs all keys, and has paid nothing. It fails instead of ending early.
+//
+// Like a transaction, it never waits for the tenant's rates, and is paid for afterwards. A client takes a long wait for
+// a silent coordinator, and would repeat the whole read, and its payment.
 func (g *Gate) ReadWhole(ctx context.Context, reads []KeyRequest) (*Together, error) {
-	t := new(Together)
-	err := t.read(ctx, g, reads, coord.MaxWholeBytes)
-	switch {
-	case errors.Is(err, limit.ErrRate) && t.meter != nil:
-		return nil, t.unpaid()
-	case err != nil:
+	tenant := strings.Clone(reads[0].Tenant)
+	_ = g.learnTenant(ctx, tenant) // The read itself reports a missing tenant.
+	grant, err := g.limiter.Admit(tenant, limit.Demand{Operations: len(reads), Pace: limit.AtOnce}, g.MaxTimeout())
+	if errors.Is(err, limit.ErrTooLong) {
+		return nil, check.Invalid("%v; read fewer keys per call", err) // Clients would repeat a rejection in vain.
+	}
+	if err != nil {
 		return nil, err
-	case !t.endsBefore(t.lastKey):
+	}
+
+	t := &Together{meter: grant.Meter, end: func(error) { grant.Release() }}
+	req := g.listingOf(ctx, reads, coord.MaxWholeBytes)
+	if err := t.read(ctx, g, req, g.deadlineOf(ctx, &req)); err != nil {
+		return nil, err
+	}
+	if len(req.Keys) == 0 || !t.endsBefore(req.Keys[len(req.Keys)-1]) {
 		return t, nil
 	}
 
-	defer t.End()
+	t.End()
 	if t.page.Full {
 		return nil, ErrTooMuchTogether
 	}
-	return nil, t.unpaid()
+	return nil, fmt.Errorf("%w: the keys could not all be read in time", coord.ErrOverloaded)
 }
-
-// unpaid returns the error of a read that the tenant's rates have stopped. The engine keeps the end of the timeout for
-// confirming its result, so even a read that has the rates to itself gets little more than three quarters of it.
-func (t *Together) unpaid() error { return t.meter.Unpaid(int(t.paid.bytes.Load()), t.timeout/4*3) }
 
 // ReadTogether reads keys of one tenant at one moment, as a listing of their names, until they have maxBytes, or the
 // tenant's rates cannot pay for more in time. The caller has paid an operation for each key. ReadTogether leaves out
 // the keys whose operations will be refused. After a success, the caller must call End.
 func (g *Gate) ReadTogether(ctx context.Context, reads []KeyRequest, maxBytes int) (*Together, error) {
-	t := new(Together)
-	return t, t.read(ctx, g, reads, maxBytes)
+	if len(reads) == 0 {
+		return nil, limit.ErrRate
+	}
+	req := g.listingOf(ctx, reads, maxBytes)
+	deadline := g.deadlineOf(ctx, &req)
+	entering, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	meter, err := g.limiter.EnterPage(entering, req.Tenant, limit.Page{}, deadline)
+	if err != nil {
+		return nil, err
+	}
+	t := &Together{meter: meter, end: meter.End}
+	return t, t.read(ctx, g, req, deadline)
 }
 
-func (t *Together) read(ctx context.Context, g *Gate, reads []KeyRequest, maxBytes int) (err error) {
-	if len(reads) == 0 {
-		return limit.ErrRate
-	}
+// listingOf returns the listing of the keys that some reads may have.
+func (g *Gate) listingOf(ctx context.Context, reads []KeyRequest, maxBytes int) coord.KeysRequest {
 	req := coord.KeysRequest{
 		Tenant: strings.Clone(reads[0].Tenant), OneMoment: true, Whole: true, Values: true, Metadata: true,
 		MaxBytes: maxBytes,
@@ -93,27 +107,31 @@ func (t *Together) read(ctx context.Context, g *Gate, reads []KeyRequest, maxByt
 	slices.Sort(req.Keys)
 	req.Keys = slices.Compact(req.Keys)
 	req.Limit = len(req.Keys)
+	return req
+}
 
+func (g *Gate) deadlineOf(ctx context.Context, req *coord.KeysRequest) time.Time {
 	timeouts := 1 + (len(req.Keys)-1)/keysPerTimeout
-	t.timeout = time.Duration(timeouts) * g.opts.ReadTimeout
-	deadline := limit.Within(ctx, t.timeout)
+	return limit.Within(ctx, time.Duration(timeouts)*g.opts.ReadTimeout)
+}
+
+// read fills the page, or ends the meter.
+func (t *Together) read(ctx context.Context, g *Gate, req coord.KeysRequest, deadline time.Time) (err error) {
+	if len(req.Keys) == 0 {
+		return nil
+	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	t.meter, err = g.limiter.EnterPage(ctx, req.Tenant, limit.Page{}, deadline)
-	if err != nil || len(req.Keys) == 0 {
-		return err
-	}
-	t.lastKey = req.Keys[len(req.Keys)-1]
 
 	err = context.Canceled // A panic ends the meter too.
 	defer func() {
 		if err != nil {
-			t.meter.End(err)
+			t.end(err)
 		}
 	}()
-	t.paid.Meter = t.meter
-	t.paid.names.Store(int64(len(req.Keys) * (1 + coord.NamesPerOperation))) // That is a key's name, and a read of it.
-	t.page, err = g.engine().Keys(ctx, &t.paid, req)
+	paid := &prepaid{Meter: t.meter}
+	paid.names.Store(int64(len(req.Keys) * (1 + coord.NamesPerOperation))) // That is a key's name, and a read of it.
+	t.page, err = g.engine().Keys(ctx, paid, req)
 	return err
 }
 
@@ -121,14 +139,12 @@ func (t *Together) read(ctx context.Context, g *Gate, reads []KeyRequest, maxByt
 type prepaid struct {
 	coord.Meter
 	names atomic.Int64
-	bytes atomic.Int64 // bytes counts those that were spent.
 }
 
 // Spend implements coord.Meter.
 func (p *prepaid) Spend(w coord.Work) {
 	unpaid := -p.names.Add(-int64(w.Names))
 	w.Names = min(w.Names, int(max(unpaid, 0)))
-	p.bytes.Add(int64(w.Bytes))
 	p.Meter.Spend(w)
 }
 
@@ -136,7 +152,7 @@ func (p *prepaid) Spend(w coord.Work) {
 func (t *Together) endsBefore(key string) bool { return t.page.Next != nil && key > t.page.Next.Key }
 
 // End frees the tenant's limits, once all operations have started.
-func (t *Together) End() { t.meter.End(nil) }
+func (t *Together) End() { t.end(nil) }
 
 // result returns what a read of a key would have found.
 func (t *Together) result(key string) (coord.ReadResult, error) {

@@ -121,22 +121,6 @@ func (m *Meter) nextRound(ctx context.Context) error {
 	return nil
 }
 
-// Unpaid returns the *Rejection of a whole read that the tenant's rates have stopped after some bytes.
-// Its kind is ErrTooLong if those alone take longer than a read may wait, so that no repetition would get further.
-func (m *Meter) Unpaid(bytes int, longest time.Duration) error {
-	wait := m.Delay(coord.Work{Names: 1, Bytes: 1})
-	m.lock()
-	t := m.tenant
-	defer t.mu.Unlock()
-	if t.bytes != nil && t.bytes.timeFor(float64(bytes)) > longest {
-		return reject(ErrTooLong, 0,
-			"the values take more than %v at the tenant's limit of %d bytes per second; read fewer keys per call",
-			longest, t.limits.BytesPerSecond)
-	}
-	return reject(ErrRate, retryAfter(max(wait, defaultRetry)),
-		"the tenant's rates cannot pay for all keys in time; repeat the call, or read fewer keys per call")
-}
-
 // Budget implements coord.Meter: it returns the work that the tenant's rates pay for in pageTime.
 func (m *Meter) Budget() (budget coord.Work) {
 	if m.tenant.isUnlimited() {

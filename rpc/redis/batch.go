@@ -198,14 +198,7 @@ func (e *executor) takeRate(group *entry.Group) bool {
 // admit validates the operations of one command, and checks them against the tenant's limits as one request.
 // If the result is nil, the command has ended with a rejection.
 func (e *executor) admit(j *job) *entry.Group {
-	group := e.gate.NewGroup(e.caller, e.tenant, limit.Whole)
-	readOnly := true
-	for _, s := range j.Steps {
-		r := e.request(s.Key, s.Op.(command.KeyOp))
-		_, reads := s.Op.(*command.Read)
-		group.Add(&r, reads)
-		readOnly = readOnly && reads
-	}
+	group, readOnly := e.groupOf(j)
 	err := group.Invalid()
 	if err == nil {
 		err = group.Admit(e.ctx)
@@ -215,6 +208,19 @@ func (e *executor) admit(j *job) *entry.Group {
 		return nil
 	}
 	return group
+}
+
+// groupOf validates the operations of a command.
+func (e *executor) groupOf(j *job) (_ *entry.Group, readOnly bool) {
+	group := e.gate.NewGroup(e.caller, e.tenant, limit.Whole)
+	readOnly = true
+	for _, s := range j.Steps {
+		r := e.request(s.Key, s.Op.(command.KeyOp))
+		_, reads := s.Op.(*command.Read)
+		group.Add(&r, reads)
+		readOnly = readOnly && reads
+	}
+	return group, readOnly
 }
 
 // refuse ends a command of which no operation has started.

@@ -25,15 +25,10 @@ func (e *executor) readTogether(j *job) (ran bool) {
 		return false
 	}
 
-	group := e.admit(j)
-	if group == nil {
+	if group, _ := e.groupOf(j); group.Invalid() != nil {
+		e.refuse(j, group.Invalid(), true)
 		return true
 	}
-	for range j.Steps {
-		e.takeRate(group)
-	}
-	group.Release()
-
 	together, err := e.gate.ReadWhole(e.ctx, reads)
 	if err != nil {
 		e.refuse(j, err, true)

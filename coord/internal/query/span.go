@@ -123,18 +123,18 @@ func (s *spanReader) open(ctx context.Context, req *coord.SpanRequest) error {
 	if err != nil {
 		return err
 	}
-	s.span = coord.Span{Whole: len(o.shown) < req.Limit, From: g.At(), Visited: x.walked}
-	if err := s.addEntries(ctx, x, o.shown); err != nil {
-		return err
-	}
 
+	s.span = coord.Span{Whole: len(o.shown) < req.Limit, From: g.At(), Visited: x.walked}
 	last := o.last
 	if s.span.Whole {
 		last = ""
 	}
 	s.reading = g
 	s.span.Locks, err = g.EndAt(ctx, last, req.Own)
-	return err
+	if err != nil {
+		return err
+	}
+	return s.addEntries(ctx, x, o.shown)
 }
 
 // addEntries gives the span its keys, and the values for which it has room.
@@ -143,9 +143,11 @@ func (s *spanReader) addEntries(ctx context.Context, x *execution, matches []coo
 	var valuedEntries []*coord.Entry
 	entries := make([]coord.Entry, len(matches))
 	room := s.access.ValueBytes
+	// A node may have other values than its snapshot for the keys that have voided a reading. No check will pass then.
+	wanted := room > 0 && !x.reading.Void()
 	for i, m := range matches {
 		e := &entries[i]
-		*e = coord.Entry{Key: m.Name, Size: m.Size, Omitted: s.access.ValueBytes == 0 || m.Size > room}
+		*e = coord.Entry{Key: m.Name, Size: m.Size, Omitted: !wanted || m.Size > room}
 		e.State = coord.State{Exists: true, Type: m.Type, Change: m.Change, Expires: m.Expires}
 		s.span.Entries = append(s.span.Entries, e)
 		if m.Expires != 0 && (s.span.Until == 0 || m.Expires < s.span.Until) {

@@ -19,6 +19,9 @@ func (r *Reader) NotBefore(at time.Time) { r.notBefore = max(r.notBefore, at.Uni
 // At returns when the reading judges expiries, in Unix nanoseconds.
 func (g *Reading) At() int64 { return g.try.At }
 
+// Void reports whether no Check can pass.
+func (g *Reading) Void() bool { return g.try.Stage().Void() }
+
 // EndAt limits the range to the rows up to a name, unless that is empty. It returns the locks of other transactions
 // than own, which may be nil. A change does not fail the call, but the next Check.
 func (g *Reading) EndAt(ctx context.Context, last string, own *coord.Lock) ([]coord.KeyLock, error) {

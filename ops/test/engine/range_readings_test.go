@@ -80,6 +80,15 @@ var readingScenarios = []scenario{
 		held.lift()
 		expect(w, "the folder", fmt.Sprint(seen()), "map[]")
 	}},
+	{"large values are read beside their writers", nil, func(w *world) {
+		large := strings.Repeat("v", coord.ShortWalkBytes/2)
+		keys := w.Fill("d/", 3, large)
+		stop := repeat(w, len(keys), func(i int) error { return w.b.write(keys[i], large, 0) })
+		defer stop()
+		for range 20 {
+			expect(w, "the size of the last value", len(w.a.list(folder(everything))[keys[2]]), len(large))
+		}
+	}},
 	{"writes beyond the last key of a range delay nothing", nil, func(w *world) {
 		w.Fill("d/", 3000, "a")
 		var checks atomic.Int64

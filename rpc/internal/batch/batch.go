@@ -6,7 +6,6 @@ package batch
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -127,13 +126,7 @@ func IsWhole(gate *entry.Gate, req *coordinatorpb.BatchReadRequest) bool {
 
 // readWhole is Read for a request that IsWhole.
 func (b *batch) readWhole(ctx context.Context, maxValue int, tooLarge error) ([]Operation, error) {
-	if err := b.payWhole(ctx); err != nil {
-		return nil, err
-	}
 	together, err := b.gate.ReadWhole(ctx, b.requests)
-	if errors.Is(err, limit.ErrTooLong) {
-		return nil, hopeless(err)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -152,31 +145,6 @@ func (b *batch) readWhole(ctx context.Context, maxValue int, tooLarge error) ([]
 	}
 	return b.operations, nil
 }
-
-// payWhole waits until the tenant's rate has paid an operation for each key.
-func (b *batch) payWhole(ctx context.Context) error {
-	group := b.newGroup(limit.Whole)
-	if err := group.Admit(ctx); err != nil {
-		// The admission goes by the time that this attempt has left, which may be little after some retries.
-		most := b.gate.Limiter().MostOperations(b.requests[0].Tenant, b.gate.MaxTimeout())
-		if errors.Is(err, limit.ErrTooLong) && len(b.requests) > most {
-			return hopeless(fmt.Errorf("%w; read fewer keys per call", err))
-		}
-		return err
-	}
-	defer group.Release()
-
-	for range b.requests {
-		if _, err := group.Await(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// hopeless gives a rejection the reason of an invalid request. Clients would otherwise repeat the read until their
-// timeout, and use up the tenant's rates in vain.
-func hopeless(rejection error) error { return check.Invalid("%v", rejection) }
 
 // readTogether is Read for keys that can show one moment. It reads those for which the tenant's rate pays in time.
 func (b *batch) readTogether(ctx context.Context, enough, maxValue int, tooLarge error) ([]Operation, error) {
@@ -264,18 +232,13 @@ func newBatch(ctx context.Context, gate *entry.Gate, requests []entry.KeyRequest
 	}
 }
 
-func (b *batch) newGroup(pace limit.Pace) *entry.Group {
-	group := b.gate.NewGroup(b.call.Caller, b.requests[0].Tenant, pace)
-	for i := range b.requests {
-		group.Add(&b.requests[i], b.readOnly)
-	}
-	return group
-}
-
 // admit checks the whole batch against the tenant's limits, and admits or rejects all operations.
 // Validation is separate, because each operation has a status.
 func (b *batch) admit(ctx context.Context) {
-	group := b.newGroup(limit.Divisible)
+	group := b.gate.NewGroup(b.call.Caller, b.requests[0].Tenant, limit.Divisible)
+	for i := range b.requests {
+		group.Add(&b.requests[i], b.readOnly)
+	}
 	if err := group.Admit(ctx); err != nil {
 		b.rejectRest(err)
 	} else {

@@ -154,13 +154,14 @@ func TestRedisReadsManyKeysThatAllExist(t *testing.T) {
 	})
 }
 
-func TestRedisRefusesALargeReadBeyondTheByteRate(t *testing.T) {
+func TestRedisPaysForALargeReadAfterwards(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, c *redisClient) {
 		keys := s.Fill("k", coord.MaxTransactionKeys+1, strings.Repeat("v", 200))
 		s.limit(coord.LimitsChange{BytesPerSecond: new(int64(20_000))})
-		reply := fmt.Sprint(c.do(append([]string{"MGET"}, keys...)...))
-		if !strings.Contains(reply, "RATE_LIMIT_EXCEEDED") || !strings.Contains(reply, "20000 bytes per second; read") {
-			t.Errorf("MGET replies %.200s", reply)
+		exists := append([]string{"EXISTS"}, keys...)
+		c.expectReply(exists, strconv.Itoa(len(keys)))
+		if reply := fmt.Sprint(c.do(exists...)); !strings.Contains(reply, "RATE_LIMIT_EXCEEDED") {
+			t.Errorf("the next large read gets %.200s", reply)
 		}
 	})
 }
@@ -191,14 +192,24 @@ func TestGetManyRefusesTooManyBytesForOneMoment(t *testing.T) {
 	})
 }
 
-func TestGetManyRefusesWhatTheRatesCanNeverPay(t *testing.T) {
-	withCostlyDocuments(t, func(s *site, keys []string) {
-		s.expectGetManyOnlyAtOne(keys, "per second; read fewer keys per call")
+func TestGetManyTakesAsManyKeysAsItsRefusalNames(t *testing.T) {
+	withRedis(t, settings{}, func(s *site, _ *redisClient) {
+		keys := s.Fill("k", 1000, "v")
+		s.limit(coord.LimitsChange{OperationsPerSecond: new(int64(30))})
+		_, err := s.getMany(goclient.Options{}, keys)
+		var most int
+		_, limit, _ := strings.Cut(fmt.Sprint(err), "want at most ")
+		if _, scanErr := fmt.Sscanf(limit, "%d", &most); scanErr != nil || !errors.Is(err, goclient.ErrInvalidRequest) {
+			t.Fatalf("got %v, want a refusal with the limit", err)
+		}
+		if values, err := s.getMany(goclient.Options{}, keys[:most]); len(values) != most || err != nil {
+			t.Errorf("%d keys: %d values, %v", most, len(values), err)
+		}
 	})
 }
 
-// Other requests take half of the byte rate at first. Meanwhile, transfers change the first key and the last.
-func TestGetManyRepeatsAllKeysAfterTheRatesHeldItBack(t *testing.T) {
+// Other requests take half of the byte rate. Meanwhile, transfers change the first key and the last.
+func TestGetManyShowsOneMomentUnderAByteRate(t *testing.T) {
 	withRedis(t, settings{}, func(s *site, writer *redisClient) {
 		value := strings.Repeat("v", 10_000)
 		keys := append(s.Fill("m", 80, value), "a", "z")
@@ -214,6 +225,7 @@ func TestGetManyRepeatsAllKeysAfterTheRatesHeldItBack(t *testing.T) {
 			}
 		})
 
+		time.Sleep(time.Second)
 		began := time.Now()
 		values := must.Value(s.getMany(goclient.Options{Timeout: time.Minute}, keys))(t)
 		a := must.Value(strconv.Atoi(string(values["a"])))(t)

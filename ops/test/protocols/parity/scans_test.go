@@ -147,7 +147,7 @@ func TestEveryScanIsChargedForTheNamesThatItVisits(t *testing.T) {
 			{"stream", all, func() { streamKeys(g, &pb.ScanKeysRequest{Raw: true, AnyOrder: true}) }},
 			{"leases", leases, listLeases},
 			{"watch", keys, func() { watchUntilListed(g, "dead/") }},
-			{"range and its check", 2 * keys, readRange},
+			{"range", keys, readRange},
 			{"FLUSHDB", keys, redis("FLUSHDB -> OK")},
 		} {
 			// The rate refills meanwhile, and the request's own operations count too.

@@ -13,8 +13,8 @@ import (
 // These are the notes in the documentation of the commands that are Task.Divisible.
 const (
 	divisibleWrite = "Beyond 2,500 keys, or 32 MiB of their values, it runs key by key, and is not atomic."
-	divisibleRead  = "It fails beyond 100,000 keys, 32 MiB of their values, or what the tenant's rates permit in " +
-		"one timeout."
+	divisibleRead  = "It fails beyond 100,000 keys, 32 MiB of keys and values, or the operations that the " +
+		"tenant's rate permits in one timeout."
 )
 
 func stringCommands() []Command {
