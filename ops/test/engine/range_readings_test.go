@@ -83,6 +83,9 @@ var readingScenarios = []scenario{
 	{"large values are read beside their writers", nil, func(w *world) {
 		large := strings.Repeat("v", coord.ShortWalkBytes/2)
 		keys := w.Fill("d/", 3, large)
+		for _, n := range w.Nodes() {
+			n.SlowDisk(10 * latency) // A snapshot has the commit that is being synced, and the cache lacks it.
+		}
 		stop := repeat(w, len(keys), func(i int) error { return w.b.write(keys[i], large, 0) })
 		defer stop()
 		for range 20 {
