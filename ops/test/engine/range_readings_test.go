@@ -81,15 +81,15 @@ var readingScenarios = []scenario{
 		expect(w, "the folder", fmt.Sprint(seen()), "map[]")
 	}},
 	{"large values are read beside their writers", nil, func(w *world) {
-		large := strings.Repeat("v", coord.ShortWalkBytes/2)
-		keys := w.Fill("d/", 3, large)
+		large := strings.Repeat("v", coord.ShortWalkBytes+1) // It needs a further walk.
+		keys := w.Fill("d/", 1, large)
 		for _, n := range w.Nodes() {
 			n.SlowDisk(10 * latency) // A snapshot has the commit that is being synced, and the cache lacks it.
 		}
 		stop := repeat(w, len(keys), func(i int) error { return w.b.write(keys[i], large, 0) })
 		defer stop()
 		for range 20 {
-			expect(w, "the size of the last value", len(w.a.list(folder(everything))[keys[2]]), len(large))
+			expect(w, "the size of the value", len(w.a.list(folder(everything))[keys[0]]), len(large))
 		}
 	}},
 	{"writes beyond the last key of a range delay nothing", nil, func(w *world) {
