@@ -21,7 +21,7 @@ type PanelRequest struct {
 	// Spread chooses among equal nodes, so that they share the load, and a range keeps its executor.
 	Spread ring.Token
 
-	Shunned []*Peer         // Shunned are asked only if no other node will do.
+	Shunned []*Peer         // Shunned are asked only if no other node will do, and the last one last.
 	Unfit   map[*Peer]error // Unfit can only vouch.
 	Failed  map[*Peer]error // Failed are not asked.
 }
@@ -101,12 +101,13 @@ func (v *View) rankMembers(req *PanelRequest) []*Peer {
 		if p.queries.Waited() > 0 || p.degraded() {
 			standing = max(standing, coord.Silent)
 		}
-		if slices.Contains(req.Shunned, p) {
-			standing = coord.Down
-		}
 		standings[p] = standing
 	}
-	slices.SortStableFunc(ranked, func(a, b *Peer) int { return cmp.Compare(standings[a], standings[b]) })
+	// A node that was shunned earlier may only have been slow once. Otherwise the same silent one could come each time.
+	slices.SortStableFunc(ranked, func(a, b *Peer) int {
+		shunnedLater := slices.Index(req.Shunned, a) - slices.Index(req.Shunned, b)
+		return cmp.Or(shunnedLater, cmp.Compare(standings[a], standings[b]))
+	})
 	return ranked
 }
 
