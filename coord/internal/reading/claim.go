@@ -53,6 +53,13 @@ func (g *Reading) pauseOrClaim(ctx context.Context) {
 	r := g.reader
 	c := &r.claim
 	c.touched++
+	if g.ForTransaction {
+		if c.touched > 1 { // It makes its own claims, and may hold locks. But it must not spin during a slow commit.
+			backoff.Sleep(ctx, g.pause(min(c.touched-2, 1)))
+		}
+		return
+	}
+
 	c.restless = c.restless || c.touched >= freeTries
 	switch {
 	case c.touched < freeTries || c.Valid():

@@ -82,9 +82,7 @@ func (g *Reading) tryAgain(ctx context.Context) error {
 			}
 		}
 	}
-	if !g.ForTransaction {
-		g.pauseOrClaim(ctx)
-	}
+	g.pauseOrClaim(ctx)
 	return ErrTryAgain
 }
 

@@ -80,16 +80,21 @@ var readingScenarios = []scenario{
 		held.lift()
 		expect(w, "the folder", fmt.Sprint(seen()), "map[]")
 	}},
-	{"large values are read beside their writers", nil, func(w *world) {
-		large := strings.Repeat("v", coord.ShortWalkBytes+1) // It needs a further walk.
-		keys := w.Fill("d/", 1, large)
+	{"a value that needs a further walk is read during its commit", nil, func(w *world) {
+		w.b.put("d/1", "old")
+		w.b.get("d/1")
+		w.a.beforeReport(func(req coord.ReportRequest) {
+			if req.Walk != nil {
+				req.Walk.ValueBytes = 0
+			}
+		})
 		for _, n := range w.Nodes() {
-			n.SlowDisk(10 * latency) // A snapshot has the commit that is being synced, and the cache lacks it.
+			n.SlowDisk(moment) // A snapshot has the commit that is being synced, and the cache lacks it.
 		}
-		stop := repeat(w, len(keys), func(i int) error { return w.b.write(keys[i], large, 0) })
-		defer stop()
-		for range 20 {
-			expect(w, "the size of the value", len(w.a.list(folder(everything))[keys[0]]), len(large))
+		defer repeat(w, 1, func(int) error { return w.b.write("d/1", "new", 0) })()
+		for range 10 {
+			time.Sleep(3*moment + moment/7)
+			expect(w, "the folder", fmt.Sprint(w.a.list(folder(everything))), "map[d/1:new]")
 		}
 	}},
 	{"writes beyond the last key of a range delay nothing", nil, func(w *world) {
