@@ -53,6 +53,10 @@ func (g *Gate) ReadWhole(ctx context.Context, reads []KeyRequest) (*Together, er
 	if err != nil {
 		return nil, err
 	}
+	if err := grant.AwaitSlot(); err != nil { // Otherwise any number of reads could overdraw the byte rate at once.
+		grant.Release()
+		return nil, err
+	}
 
 	t := &Together{meter: grant.Meter, end: func(error) { grant.Release() }}
 	req := g.listingOf(ctx, reads, coord.MaxWholeBytes)

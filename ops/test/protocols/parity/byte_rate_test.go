@@ -2,6 +2,7 @@ package parity
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -86,7 +87,9 @@ func TestConcurrentRequestsStayNearTheByteRate(t *testing.T) {
 		s.gate.Limiter().Forget()
 		got := s.weigh(func() {
 			beyondATransaction := slices.Repeat(keys, coord.MaxTransactionKeys/len(keys)+1)
-			c.expectReply(append([]string{"EXISTS"}, beyondATransaction...), "RATE_LIMIT_EXCEEDED")
+			exists := append([]string{"EXISTS"}, beyondATransaction...)
+			c.expectReply(exists, fmt.Sprint(len(beyondATransaction)))
+			c.expectReply(exists, "RATE_LIMIT_EXCEEDED")
 		})
 		if got.charged > coord.MaxCollectedBytes+(slots+1)*largeBytes {
 			t.Errorf("one request with many keys: %+v", got)

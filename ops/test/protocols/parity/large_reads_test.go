@@ -246,3 +246,25 @@ func TestWholeBatchReadFailsIfItsResponseIsTooSmall(t *testing.T) {
 		}
 	})
 }
+
+func TestConcurrentWholeReadsStayNearTheByteRate(t *testing.T) {
+	t.Parallel()
+	withScale(t, slowRate, func(s *scale) {
+		const slots, reads = 8, 32
+		keys := numbered("k", 2)
+		s.store(coord.TypeString, []byte(largeText), keys...)
+		c := connectGRPC(s.site, "").(*grpcClient)
+		s.gate.Limiter().Forget()
+		got := s.weigh(func() {
+			var all sync.WaitGroup
+			for range reads {
+				request := &pb.BatchReadRequest{TenantId: cluster.Tenant, Keys: keys, Whole: true}
+				all.Go(func() { _, _ = c.stub.BatchRead(c.ctx, request) }) // Most are rejected.
+			}
+			all.Wait()
+		})
+		if got.charged < largeBytes || got.charged > (slots+1)*2*largeBytes {
+			t.Errorf("%+v, want the values of 1 to %d reads", got, slots+1)
+		}
+	})
+}
